@@ -7,6 +7,7 @@ mod client_bursts;
 mod cluster_send_ahead;
 mod first_window;
 mod forwarding;
+mod full_offline_queues;
 mod in_flight;
 mod slow_receivers;
 mod window_at_resume;

@@ -34,8 +34,8 @@ impl QueueOwner {
     fn queue<'a>(&self, state: &'a State) -> Option<(&'a Queue, &'a QueueHead)> {
         match self {
             Self::Client(id) => state
-                .session(id)
-                .map(|session| (&session.queue, &session.queue_head)),
+                .stored_session(id)
+                .map(|session| (&*session.queue, &session.queue_head)),
             Self::Group(id) => state
                 .group(id)
                 .map(|group| (&group.queue, &group.queue_head)),
@@ -225,6 +225,9 @@ impl Admin {
             {
                 removed += count;
             }
+        }
+        if removed > 0 && matches!(owner, QueueOwner::Client(_)) {
+            self.node.announce_room(shard).await?;
         }
         if let Some(connection) = connection {
             removed += self

@@ -19,7 +19,7 @@ impl State {
             QueueOwner::Session(client) => self
                 .sessions
                 .get(client)
-                .map(|it| (&it.queue, &it.queue_head)),
+                .map(|it| (&*it.queue, &it.queue_head)),
             QueueOwner::Group(group) => {
                 self.groups.get(group).map(|it| (&it.queue, &it.queue_head))
             }
@@ -123,6 +123,27 @@ impl State {
         let bytes = usize::try_from(last.map_or(0, Slot::bytes)).unwrap_or(usize::MAX);
         let bounds = self.with_overflow(self.queues.bounds(), false);
         self.is_full_for(&owner, bytes, self.sessions.bounds_for(client, bounds))
+    }
+
+    /// Whether an offline session's queue drops every published message until `until_ms` by the
+    /// local wall clock, unless its client connects or an operator purges it.
+    #[doc(hidden)]
+    pub fn drops_while_offline(&self, client: &ByteString, until_ms: u64) -> bool {
+        let Some(stored) = self.sessions.table.stored(client) else {
+            return false;
+        };
+        let (queue, head) = (&*stored.session.queue, &stored.session.queue_head);
+        let Some(beyond_limit) = queue.counted().checked_sub(head.limit as usize) else {
+            return false;
+        };
+        let last_ms = self.head.last_at_ms;
+        let until_ms = last_ms.saturating_add(until_ms.saturating_sub(self.last_at_local_ms()));
+        stored.session.connection.is_none()
+            && !head.discard_oldest
+            && !self.queues.rejects()
+            && last_ms.saturating_sub(stored.lifetime.changed_ms) >= self.grace_ms()
+            && queue.next_expiry_ms().is_none_or(|at_ms| at_ms > until_ms)
+            && beyond_limit >= self.exempt_entries(&QueueOwner::Session(client.clone())) as usize
     }
 
     /// Whether a queue takes a published message beyond its limit in messages.

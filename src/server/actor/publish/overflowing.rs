@@ -1,18 +1,31 @@
 //! The receivers for which the publisher's node drops a message. `troupemq_core::backpressure` has
-//! the rules.
+//! the rules for connected receivers.
+//!
+//! The full queue of an offline session is read from the local replica, which may lag. It gets room
+//! in three ways. The replica knows when a message expires. A connect and a purge are acknowledged
+//! only when all nodes that serve clients have applied them (`ServerContext::announce_room`).
 
 use std::sync::Arc;
 
+use bytestring::ByteString;
 use smallvec::SmallVec;
 
+use super::retained_barrier::barrier;
 use super::unstored_connection;
 use crate::actor::context::ServerContext;
 use crate::actor::context::signal_bus::BusItem;
-use crate::mqtt::Message;
-use crate::replica::{NodeId, consumer};
+use crate::actor::mailbox::clock;
+use crate::cluster::{Cluster, SubmitError};
+use crate::mqtt::{Message, QoS, topic_name};
+use crate::replica::{NodeId, ShardId, State, consumer};
 use crate::routing::{ClientMatch, Matches};
 use crate::signal::namespace::Namespace;
 use crate::signal::{DropReason, Dropped, Receiver, RenderedOnce, Signal};
+
+/// With fewer offline receivers, the locks of their shards would cost more than early drops save.
+const OFFLINE_RECEIVERS_MIN: usize = 32;
+/// A queue whose first message expires within this time may have room when a command reaches it.
+const EXPIRY_MARGIN_MS: u64 = 10_000;
 
 #[derive(Default)]
 pub(super) struct Overflowing {
@@ -25,6 +38,61 @@ impl Overflowing {
     pub(super) fn push(&mut self, index: usize, at_ms: u64) {
         self.receivers.push(index);
         self.at_ms = at_ms;
+    }
+
+    /// Adds the offline sessions whose queues would drop a broadcast. It must not pass an outbox,
+    /// whose consumers find the receivers themselves.
+    pub(super) fn add_full_offline(
+        &mut self,
+        node: &ServerContext,
+        cluster: &Cluster,
+        message: &Message,
+        matches: &Matches,
+    ) {
+        if matches.clients.len() < OFFLINE_RECEIVERS_MIN
+            || message.qos == QoS::AtMostOnce
+            || topic_name::is_reserved(&message.topic)
+        {
+            return;
+        }
+        let offline = matches.clients.iter().enumerate().filter(|(_, found)| {
+            found.qos != QoS::AtMostOnce
+                && found.route.state().connection.is_none()
+                && !consumer::is_internal(&found.route.client)
+        });
+        let mut by_shard = Vec::<Vec<(usize, &ByteString)>>::new();
+        for (index, ClientMatch { route, .. }) in offline {
+            let shard = usize::from(route.shard);
+            if by_shard.len() <= shard {
+                by_shard.resize_with(shard + 1, Vec::new);
+            }
+            by_shard[shard].push((index, &route.client));
+        }
+        let now_ms = clock::wall_ms();
+        let until_ms = now_ms + EXPIRY_MARGIN_MS;
+        if by_shard.iter().map(Vec::len).sum::<usize>() < OFFLINE_RECEIVERS_MIN
+            || message.is_expired(now_ms)
+            || !node.knows_subscriptions()
+            || is_report_heard(node, message)
+            || !cluster
+                .peers()
+                .into_iter()
+                .all(|peer| announces_room(node, peer))
+        {
+            return;
+        }
+        for (shard, clients) in (0..).zip(by_shard) {
+            cluster.read(ShardId(shard), |state| {
+                for (index, client) in clients {
+                    if state.drops_while_offline(client, until_ms) {
+                        self.push(index, now_ms);
+                    }
+                }
+            });
+        }
+        // This sort merges the ascending runs.
+        self.receivers.sort();
+        self.receivers.dedup();
     }
 
     pub(super) fn has(&self, index: usize) -> bool {
@@ -82,6 +150,7 @@ impl Overflowing {
                 message.qos,
             )),
         };
+        let is_heard = !self.is_empty() && is_report_heard(node, message);
         for (receiver, qos) in self.receivers.iter().filter_map(missed) {
             let signal = Signal::Dropped(Dropped {
                 message: Arc::clone(message),
@@ -92,9 +161,7 @@ impl Overflowing {
                 rendered: RenderedOnce::default(),
             });
             // A flood of reports that nobody reads must not fill the bus, which pauses all clients.
-            if node.routing.has_dollar_filters()
-                || !node.renderer.count_without_subscribers(&signal)
-            {
+            if is_heard || !node.renderer.count_without_subscribers(&signal) {
                 node.signals.post(BusItem::Local(signal));
             } else {
                 node.observers
@@ -105,8 +172,45 @@ impl Overflowing {
     }
 }
 
+impl ServerContext {
+    /// Waits until no node drops a message for a queue of the shard because it has missed this
+    /// node's earlier commands.
+    #[doc(hidden)]
+    pub async fn announce_room(&self, shard: ShardId) -> Result<(), SubmitError> {
+        if let Some(cluster) = self.cluster().filter(|cluster| cluster.has_peers())
+            && announces_room(self, self.id())
+        {
+            cluster.submit_everywhere(shard, barrier(self)).await?;
+        }
+        Ok(())
+    }
+
+    /// Whether a peer that has missed a session's connect may take its queue to be full.
+    pub(crate) fn may_seem_full(&self, shard: ShardId, client: &str) -> bool {
+        let is_nearly_full = |state: &State| {
+            let session = state.stored_session(client);
+            session.is_some_and(|session| session.queue.is_nearly_full(&session.queue_head))
+        };
+        self.cluster()
+            .is_some_and(|cluster| cluster.read(shard, is_nearly_full) == Some(true))
+    }
+}
+
+/// Release 0.4.0 has the same protocol version, but neither announces room nor reports its memory.
+fn announces_room(node: &ServerContext, member: NodeId) -> bool {
+    node.memory_room().status_of(member).is_some()
+}
+
+/// Whether somebody would get the report of a drop, even as a dead message.
+fn is_report_heard(node: &ServerContext, message: &Message) -> bool {
+    let dead_topic = || Namespace::Dead.wrap(&Namespace::Dropped.wrap(&message.topic)?);
+    has_report_subscriber(node, message)
+        || (node.routing.has_dollar_filters()
+            && dead_topic().is_some_and(|topic| node.routing.matches(&topic, None).any))
+}
+
 pub(super) fn has_report_subscriber(node: &ServerContext, message: &Message) -> bool {
-    let is_subscribed = |topic: bytestring::ByteString| node.routing.matches(&topic, None).any;
+    let is_subscribed = |topic: ByteString| node.routing.matches(&topic, None).any;
     node.routing.has_dollar_filters()
         && Namespace::Dropped
             .wrap(&message.topic)

@@ -109,18 +109,19 @@ async fn flush(node: &ServerContext) -> Result<(), SubmitError> {
             sleep(SHORT_POLL_INTERVAL).await;
         }
     }
-    // A node's other commands apply in the order of submission, and this one has no effect.
-    let client = consumer::live_client_id(cluster.node());
-    let connection = node.connection_ref(0);
-    let nothing = || Command::Unsubscribe {
-        client: client.clone(),
-        connection,
-        filters: Vec::new(),
-    };
     let submitted: Vec<_> = (0..cluster.shards())
-        .map(|shard| cluster.submit_everywhere(ShardId(shard), nothing()))
+        .map(|shard| cluster.submit_everywhere(ShardId(shard), barrier(node)))
         .collect();
     try_join_all(submitted).await.map(drop)
+}
+
+/// A command without effect for `submit_everywhere`. It applies after this node's earlier commands.
+pub(super) fn barrier(node: &ServerContext) -> Command {
+    Command::Unsubscribe {
+        client: consumer::live_client_id(node.id()),
+        connection: node.connection_ref(0),
+        filters: Vec::new(),
+    }
 }
 
 /// Waits until the topics' shards have consumed the retained messages that are in the outboxes now.

@@ -145,7 +145,7 @@ async fn flush_and_decide(
 }
 
 /// Submits the connect. A Clean Start that removes subscriptions waits until all nodes have applied
-/// it.
+/// it. So does a session whose queue may have been full.
 async fn propose(
     node: &ServerContext,
     cluster: &Cluster,
@@ -159,6 +159,7 @@ async fn propose(
     let is_volatile = command.session_expiry_interval_s == 0
         && command.will.is_none()
         && node.routing.client(&command.facts.client_id).is_none();
+    let resumed = (!command.clean_start).then(|| command.facts.client_id.clone());
     let command =
         node.skip_unneeded_outbox(Command::connect(command, window, cluster.cluster_version()));
     if ends_subscriptions {
@@ -168,7 +169,13 @@ async fn propose(
         // crash.
         cluster.submit_volatile(shard, command).await
     } else {
-        cluster.submit(shard, command).await
+        let outcome = cluster.submit(shard, command).await?;
+        if resumed.is_some_and(|client| node.may_seem_full(shard, &client)) {
+            // The connect is applied, so a failure must end the connection.
+            let announced = Box::pin(node.announce_room(shard)).await;
+            announced.map_err(|_| SubmitError::Unknown)?;
+        }
+        Ok(outcome)
     }
 }
 
