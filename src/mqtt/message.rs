@@ -83,5 +83,34 @@ impl Message {
         self.payload.len() + self.topic.len() + properties + optional + Self::OVERHEAD_BYTES
     }
 
+    /// A copy for long-term storage. The fields of a received message are slices, which keep their
+    /// whole packet or read buffer in memory.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn detached(&self) -> Self {
+        self.detached_with(Bytes::copy_from_slice(&self.payload))
+    }
+
+    /// Like `detached`, with a payload that has its own allocation.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn detached_with(&self, payload: Bytes) -> Self {
+        let copy = |text: &ByteString| ByteString::from(&**text);
+        Self {
+            topic: copy(&self.topic),
+            payload,
+            content_type: self.content_type.as_ref().map(copy),
+            response_topic: self.response_topic.as_ref().map(copy),
+            correlation_data: self.correlation_data.as_deref().map(Bytes::copy_from_slice),
+            user_properties: self
+                .user_properties
+                .iter()
+                .map(|(name, value)| (copy(name), copy(value)))
+                .collect(),
+            origin: self.origin.clone(),
+            ..*self
+        }
+    }
+
     const OVERHEAD_BYTES: usize = 160;
 }

@@ -8,7 +8,7 @@ use bytestring::ByteString;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use troupemq_config::settings::Network;
-use troupemq_core::replica::session::Session;
+use troupemq_core::replica::session::StoredSession;
 use troupemq_core::replica::{Command, ConnectionRef, Identity, NodeId, State, Subject};
 use troupemq_core::signal::ConnectionFacts;
 use troupemq_mqtt::{ReasonCode, codec, topic_filter};
@@ -48,7 +48,7 @@ pub struct ClientSearch {
 }
 
 impl ClientSearch {
-    fn matches(&self, session: &Session, node: Option<NodeId>) -> bool {
+    fn matches(&self, session: &StoredSession, node: Option<NodeId>) -> bool {
         let facts = &session.facts;
         let subscribes = |topic: &str| {
             session.subscriptions.keys().any(|subscription| {
@@ -97,7 +97,7 @@ pub(super) struct Summary {
 }
 
 impl Summary {
-    fn of(session: &Session) -> Self {
+    fn of(session: &StoredSession) -> Self {
         Self {
             client: session.client.clone(),
             connection: session.connection,
@@ -126,7 +126,7 @@ pub(super) fn is_internal(name: &str) -> bool {
 }
 
 /// Whether the session's current or last connection came from a network.
-pub(super) fn is_from(session: &Session, network: Network) -> bool {
+pub(super) fn is_from(session: &StoredSession, network: Network) -> bool {
     session
         .facts
         .client_ip
@@ -136,7 +136,7 @@ pub(super) fn is_from(session: &Session, network: Network) -> bool {
 }
 
 /// Whether the session has this prefix, whose final `/` may be left out.
-fn is_mounted_at(session: &Session, wanted: &str) -> bool {
+fn is_mounted_at(session: &StoredSession, wanted: &str) -> bool {
     session
         .mount_point()
         .is_some_and(|prefix| matches!(prefix.strip_prefix(wanted), Some("" | "/")))
@@ -151,7 +151,7 @@ fn tenancy(id: &str, prefix: Option<&str>) -> Tenancy {
 
 /// When an offline session lost its connection. A session from a backup or an older release has no
 /// such time, so it is derived from the session's expiry, if there is one.
-pub(super) fn disconnected_at(state: &State, session: &Session) -> Option<Timestamp> {
+pub(super) fn disconnected_at(state: &State, session: &StoredSession) -> Option<Timestamp> {
     let from_expiry = || {
         let in_shard_time = session
             .expires_at_ms?
@@ -178,9 +178,9 @@ pub fn parse_network(text: &str) -> Result<Network, &'static str> {
 pub(super) fn sessions<T>(
     state: &State,
     after: Option<&str>,
-    select: impl Fn(&Session) -> Option<T>,
+    select: impl Fn(&StoredSession) -> Option<T>,
 ) -> Chunk<T> {
-    let mut sessions = state.sessions_after(after);
+    let mut sessions = state.stored_sessions_after(after);
     let mut found = Vec::new();
     let mut last = None;
     for session in sessions.by_ref().take(CHUNK_MAX) {
@@ -199,8 +199,9 @@ impl Admin {
     /// Builds the ordered index of the sessions, so that the first page does not have to.
     pub fn prepare_listing(&self) {
         for shard in self.shards() {
-            self.cluster
-                .read(shard, |state| state.sessions_after(None).next().is_some());
+            self.cluster.read(shard, |state| {
+                state.stored_sessions_after(None).next().is_some()
+            });
         }
     }
 
@@ -241,7 +242,7 @@ impl Admin {
         let after = cursor
             .map(|cursor| cursor.key(|start| self.client_ids_from(start)))
             .transpose()?;
-        let is_wanted = |it: &Session| {
+        let is_wanted = |it: &StoredSession| {
             mount_point.is_none_or(|prefix| is_mounted_at(it, prefix)) && search.matches(it, node)
         };
         let read = |state: &State, after: Option<&str>| {
@@ -299,7 +300,7 @@ impl Admin {
     pub(super) fn client_ids_from(&self, start: &str) -> Vec<ByteString> {
         let read = |state: &State| -> Vec<ByteString> {
             let ids = state
-                .sessions_after(Some(start))
+                .stored_sessions_after(Some(start))
                 .map(|session| &session.client);
             ids.take_while(|id| id.starts_with(start))
                 .take(CANDIDATES_MAX)
@@ -315,7 +316,12 @@ impl Admin {
     /// The mount point of a client's session. Without a session, its id may still name one.
     pub(super) fn mount_point(&self, id: &str) -> Option<MountPoint> {
         let stored = self.cluster.read(self.node.shard_of(id), |state| {
-            Some(state.session(id)?.mount_point().and_then(MountPoint::new))
+            Some(
+                state
+                    .stored_session(id)?
+                    .mount_point()
+                    .and_then(MountPoint::new),
+            )
         });
         stored.flatten().unwrap_or_else(|| MountPoint::of_key(id))
     }
@@ -336,11 +342,14 @@ impl Admin {
     pub(super) async fn read_session<R>(
         &self,
         id: &str,
-        read: impl FnOnce(&Session) -> R,
+        read: impl FnOnce(&StoredSession) -> R,
     ) -> Result<R, ApiError> {
         self.catch_up([self.node.shard_of(id)]).await?;
         let found = self.read(self.node.shard_of(id), |state| {
-            state.session(id).filter(|_| !is_internal(id)).map(read)
+            state
+                .stored_session(id)
+                .filter(|_| !is_internal(id))
+                .map(read)
         })?;
         found.ok_or_else(|| ApiError::not_found(id))
     }
@@ -400,7 +409,7 @@ impl Admin {
     pub(crate) fn last_connection(&self, id: &str) -> Result<Option<LastConnection>, ApiError> {
         let found = self.read(self.node.shard_of(id), |state| {
             let session = state
-                .session(id)
+                .stored_session(id)
                 .filter(|session| session.connection.is_none())?;
             Some((Arc::clone(&session.facts), disconnected_at(state, session)))
         })?;

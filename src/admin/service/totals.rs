@@ -19,7 +19,7 @@ impl Admin {
                 totals.connected += state.connected_count();
                 totals.subscriptions += state.subscription_count();
                 totals.retained += state.retained_count();
-                for internal in state.internal_sessions() {
+                for internal in state.stored_internal_sessions() {
                     totals.sessions -= 1;
                     totals.connected -= usize::from(internal.connection.is_some());
                     totals.subscriptions -= internal.subscriptions.len();

@@ -81,7 +81,7 @@ impl Source {
     fn queue_end(&self) -> Option<u64> {
         let node = self.client.node();
         node.cluster()?.read(node.shard_of(&self.queue), |state| {
-            Some(state.session(&self.queue)?.queue_head.next_seq)
+            Some(state.stored_session(&self.queue)?.queue_head.next_seq)
         })?
     }
 

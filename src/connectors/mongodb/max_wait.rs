@@ -31,7 +31,7 @@ pub(super) async fn run(cluster: Cluster, buffer: BufferSettings, wait: Duration
         sleep((wait / SAMPLES).max(INTERVAL_MIN)).await;
         let next = cluster
             .read(shard, |state| {
-                Some(state.session(&client)?.queue_head.next_seq)
+                Some(state.stored_session(&client)?.queue_head.next_seq)
             })
             .flatten();
         samples.extend(next.map(|next| (Instant::now(), next)));
@@ -65,7 +65,7 @@ fn overdue(
     buffer: BufferSettings,
     before: u64,
 ) -> Option<ConsumerAction> {
-    let queue = &state.session(client)?.queue;
+    let queue = &state.stored_session(client)?.queue;
     let mut buffered = queue.entries.len().min(buffer.capacity as usize);
     if queue.bytes() > buffer.max_bytes {
         let mut bytes = 0;

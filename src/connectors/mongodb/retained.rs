@@ -100,7 +100,7 @@ impl Retained {
         let targets = &self.store.settings.targets;
         let queue = self.cluster.read(shard(&self.cluster), |state| {
             let queue = state.consumer(NAME)?;
-            let next_seq = state.session(&client)?.queue_head.next_seq;
+            let next_seq = state.stored_session(&client)?.queue_head.next_seq;
             Some((queue.epoch, queue.messages as u64 + 1 == next_seq))
         });
         let (epoch, is_untouched) = queue.flatten().ok_or_else(unreadable)?;
@@ -253,7 +253,7 @@ async fn queued_retained(cluster: &Cluster) -> Result<HashSet<u64>, WriteError> 
     let client = consumer::client_id(NAME);
     let end = cluster
         .read(shard, |state| {
-            Some(state.session(&client)?.queue_head.next_seq)
+            Some(state.stored_session(&client)?.queue_head.next_seq)
         })
         .flatten()
         .ok_or_else(unreadable)?;

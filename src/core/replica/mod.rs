@@ -17,6 +17,8 @@ pub mod channel;
 pub mod command;
 mod due;
 pub mod event;
+#[doc(hidden)]
+pub mod footprint;
 #[cfg(any(test, feature = "fuzzing"))]
 #[allow(
     clippy::cast_possible_truncation,
@@ -116,9 +118,12 @@ pub mod session {
     #[doc(hidden)]
     pub use super::queues::Held;
     pub use super::queues::{Group, Queue, QueueEntry, QueueHead};
-    #[doc(hidden)]
-    pub use super::sessions::DueWill;
     pub use super::sessions::Session;
+    #[doc(hidden)]
+    pub use super::{
+        queues::LazyQueue,
+        sessions::{DueWill, StoredSession, SubscriptionSet},
+    };
 }
 
 /// The in-memory form of a queue entry.

@@ -272,6 +272,10 @@ impl Bench {
             state.load(&key, &value).unwrap();
         }
         state.finish_load();
+        assert_eq!(
+            state.replicated_footprint(),
+            self.state.replicated_footprint()
+        );
         state
     }
 }

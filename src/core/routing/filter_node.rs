@@ -49,7 +49,8 @@ impl Borrow<RouteKey> for Subscriber {
 )]
 pub(super) struct FilterNode {
     subscribers: SmallSet<Subscriber>,
-    groups: Option<Box<BTreeMap<Arc<str>, Group>>>,
+    /// The groups are boxed, because the first node of the map has room for eleven.
+    groups: Option<Box<BTreeMap<Arc<str>, Box<Group>>>>,
 }
 
 /// A shared subscription.
@@ -109,11 +110,14 @@ impl FilterNode {
     }
 
     pub(super) fn groups(&self) -> impl Iterator<Item = &Group> {
-        self.groups.iter().flat_map(|groups| groups.values())
+        self.groups
+            .iter()
+            .flat_map(|groups| groups.values())
+            .map(Box::as_ref)
     }
 
     pub(super) fn group(&self, share: &str) -> Option<&Group> {
-        self.groups.as_ref()?.get(share)
+        self.groups.as_ref()?.get(share).map(Box::as_ref)
     }
 
     pub(super) fn get(&self, share: Option<&str>, route: &RouteKey) -> Option<&Subscriber> {
@@ -144,7 +148,7 @@ impl FilterNode {
         };
         let group = groups
             .entry(Arc::clone(&share))
-            .or_insert_with(|| Group::new(&share, filter));
+            .or_insert_with(|| Box::new(Group::new(&share, filter)));
         let group_made = made.then(|| group.id.clone());
         Inserted {
             new: group.insert(subscriber),
@@ -198,7 +202,7 @@ impl FilterNode {
         let groups = self.groups.get_or_insert_default();
         let keepers = &mut groups
             .entry(Arc::from(share))
-            .or_insert_with(|| Group::new(share, filter))
+            .or_insert_with(|| Box::new(Group::new(share, filter)))
             .keepers;
         if !keepers.contains(&keeper) {
             keepers.push(keeper);

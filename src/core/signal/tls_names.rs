@@ -58,6 +58,25 @@ impl TlsNames {
         self.0.as_ref()?.names.subject_alternative_names.as_deref()
     }
 
+    /// The sizes of all allocations.
+    pub(crate) fn allocations(&self) -> impl Iterator<Item = usize> {
+        self.0.iter().flat_map(|parts| {
+            let alternatives = parts
+                .names
+                .subject_alternative_names
+                .as_deref()
+                .unwrap_or_default();
+            let names = alternatives.iter().chain(&parts.names.common_name);
+            let login = parts.login.as_deref().map_or(0, str::len);
+            names.map(|name| name.len()).chain([
+                size_of::<Parts>(),
+                size_of_val(alternatives),
+                parts.mount_point.len(),
+                login,
+            ])
+        })
+    }
+
     fn of(mut names: Names, mount_point: &str) -> Self {
         if !mount_point.is_empty() {
             // Beside a mount point, the encoding cannot tell an empty list from none.

@@ -207,7 +207,10 @@ impl Runner<'_> {
         }
         let shard = durable::shard_of(self.cluster, queue);
         let after = self.cluster.read(shard, |state| {
-            let slots = &state.session(&consumer::client_id(queue))?.queue.entries;
+            let slots = &state
+                .stored_session(&consumer::client_id(queue))?
+                .queue
+                .entries;
             let newest = one_move(slots.iter().rev().map(|slot| slot.bytes()));
             Some(slots.iter().nth_back(newest).map_or(0, |slot| slot.seq()))
         })??;

@@ -262,7 +262,7 @@ pub(super) async fn purge(
     let end = cluster
         .read(shard, |state| {
             state
-                .session(&client)
+                .stored_session(&client)
                 .map(|session| session.queue_head.next_seq)
         })
         .flatten();

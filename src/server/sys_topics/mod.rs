@@ -147,10 +147,10 @@ fn counters(node: &ServerContext, started_ms: u64) -> NodeCounters {
 fn stored(cluster: &Cluster) -> Stored {
     let mut stored = Stored::default();
     let mut add = |state: &State| {
-        stored.sessions += state.session_count() - state.internal_sessions().count();
+        stored.sessions += state.session_count() - state.stored_internal_sessions().count();
         stored.subscriptions += state.subscription_count();
         stored.subscriptions -= state
-            .internal_sessions()
+            .stored_internal_sessions()
             .map(|session| session.subscriptions.len())
             .sum::<usize>();
         stored.retained += state.retained_count();

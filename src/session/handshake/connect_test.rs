@@ -344,6 +344,23 @@ fn a_will_that_may_not_be_published_refuses_the_connect() {
 }
 
 #[test]
+fn a_registered_will_does_not_keep_the_connect_packet_in_memory() {
+    let packet = ByteString::from("will, password");
+    let field = || packet.slice_ref(&packet[..4]);
+    let mut wanted = will();
+    wanted.topic = field();
+    wanted.payload = field().into_bytes();
+    wanted.properties.user_properties = vec![(field(), field())];
+    let mut rig = Rig::new(settings());
+    let registration = rig.connect(Connect {
+        will: Some(wanted),
+        ..connect(V5)
+    });
+    assert!(packet.as_bytes().is_unique());
+    assert_eq!(registration.will.unwrap().message.topic, "will");
+}
+
+#[test]
 fn a_good_will_is_registered_with_its_capped_expiry_and_delay() {
     let table = [
         (None, None, None),

@@ -37,7 +37,8 @@ pub(super) fn registration(
         origin: Origin::Client(client_id.clone()),
     };
     Ok(WillRegistration {
-        message: Box::new(message),
+        // The Will must not keep the CONNECT in memory, which has the password.
+        message: Box::new(message.detached()),
         delay_interval_s: properties.will_delay_interval.unwrap_or(0),
     })
 }

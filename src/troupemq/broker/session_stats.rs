@@ -54,7 +54,7 @@ impl SessionCounts {
             queue.is_nearly_full(head) || queue.bytes() >= nearly_bytes
         };
         for session in state
-            .sessions_to_count()
+            .stored_sessions_to_count()
             .filter(|session| !crate::replica::consumer::is_internal(&session.client))
         {
             counted.wills += usize::from(session.will.is_some());

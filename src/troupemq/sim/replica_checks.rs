@@ -149,7 +149,7 @@ impl World {
             let has_event = |world: &Self| {
                 let is_queued = |state: &State| {
                     state
-                        .session("events")
+                        .stored_session("events")
                         .is_some_and(|it| !it.queue.entries.is_empty())
                 };
                 world.nodes[0].read(shard, is_queued) == Some(true)
@@ -205,7 +205,7 @@ impl World {
 /// Lists the non-empty queues and their lengths.
 fn queues(state: &State) -> String {
     let sessions = state
-        .sessions()
+        .stored_sessions()
         .map(|session| (session.client.to_string(), session.queue.entries.len()));
     let groups = state
         .groups()

@@ -16,7 +16,7 @@ const ACTOR: &[&str] = &[
     "mod",
 ];
 const REPLICA: &[&str] = &[
-    "ids message rules since",
+    "footprint ids message rules since",
     "meta",
     "records",
     "due presence",

@@ -46,6 +46,27 @@ fn compatibility_code_is_only_re_exported() {
     assert!(found.is_empty(), "{}", found.join("\n"));
 }
 
+#[test]
+fn no_session_is_read_through_an_accessor_that_copies_it() {
+    const COPYING: &[&str] = &[
+        "state.stored_session(",
+        "state.stored_sessions(",
+        ".sessions_after(",
+        ".sessions_to_count(",
+        ".internal_sessions(",
+    ];
+    for file in source::production("") {
+        let code: String = file.lines.iter().map(|(_, line)| line.trim()).collect();
+        let found = COPYING.iter().find(|call| code.contains(**call));
+        assert_eq!(
+            found,
+            None,
+            "{} must use the accessor with `stored_`",
+            file.path.display()
+        );
+    }
+}
+
 fn lines_with(folder: &str, words: &[&str]) -> Vec<String> {
     let mut found = Vec::new();
     for file in source::production(folder) {

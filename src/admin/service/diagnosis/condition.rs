@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use troupemq_core::replica::State;
-use troupemq_core::replica::session::Session;
+use troupemq_core::replica::session::StoredSession;
 use troupemq_mqtt::QoS;
 use troupemq_server::actor::context::ServerContext;
 use troupemq_session::kubemq;
@@ -63,7 +63,7 @@ impl EmqxPrefix {
 }
 
 impl Condition {
-    pub(super) fn of_stored_queue(state: &State, session: &Session) -> Option<Self> {
+    pub(super) fn of_stored_queue(state: &State, session: &StoredSession) -> Option<Self> {
         let queue = stored(
             state,
             "",
@@ -88,7 +88,7 @@ impl Condition {
         })
     }
 
-    pub(super) fn of_subscriptions(session: &Session) -> Option<Self> {
+    pub(super) fn of_subscriptions(session: &StoredSession) -> Option<Self> {
         let all = session
             .is_persistent()
             .then(|| session.subscriptions.values().take(SUBSCRIPTIONS_MAX))?;
@@ -111,7 +111,7 @@ impl Condition {
     }
 
     /// The subscriptions on which nothing can arrive.
-    pub(super) fn of_unreachable(admin: &Admin, session: &Session) -> [Option<Self>; 3] {
+    pub(super) fn of_unreachable(admin: &Admin, session: &StoredSession) -> [Option<Self>; 3] {
         let find = |is_wanted: &dyn Fn(&str) -> bool| -> Option<(usize, String)> {
             let all = session.subscriptions.values().take(SUBSCRIPTIONS_MAX);
             let mut found = all.map(|it| &it.filter.filter).filter(|it| is_wanted(it));

@@ -82,7 +82,7 @@ impl Admin {
                 .collect(),
         );
         let read = |state: &State| {
-            let session = state.session(id).filter(|_| !is_internal(id))?;
+            let session = state.stored_session(id).filter(|_| !is_internal(id))?;
             let [queue, stream, off] = Condition::of_unreachable(self, session);
             let conditions = [
                 Condition::of_stored_queue(state, session),
@@ -234,7 +234,7 @@ impl Admin {
     fn connection_of(&self, id: &str) -> Option<ConnectionRef> {
         self.cluster
             .read(self.node.shard_of(id), |state| {
-                state.session(id)?.connection
+                state.stored_session(id)?.connection
             })
             .flatten()
     }

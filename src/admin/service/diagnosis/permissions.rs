@@ -113,7 +113,7 @@ impl Admin {
             .flatten()
             .unwrap_or_else(|| own.clone());
         let session = self.read(self.node.shard_of(id), |state| {
-            let session = state.session(id).filter(|_| !is_internal(id))?;
+            let session = state.stored_session(id).filter(|_| !is_internal(id))?;
             let matching = session.subscriptions.iter().filter(|(it, _)| {
                 !kubemq::is_marker(it) && topic_filter::overlap(&asked.filter, &it.filter)
             });

@@ -224,7 +224,7 @@ impl Admin {
         let in_memory = live.as_ref().map_or(0, |live| live.queued);
         let holding = self.node.is_holding_publishers(id).then(|| {
             let stored = self.cluster.read(self.node.shard_of(id), |state| {
-                Some(state.session(id)?.queue.entries.len())
+                Some(state.stored_session(id)?.queue.entries.len())
             });
             Condition::HoldingPublishers {
                 messages: in_memory + stored.flatten().unwrap_or(0),

@@ -194,7 +194,7 @@ impl Admin {
         };
         let forbidden = self.read(shard, |state| {
             let session = state
-                .session(&client)
+                .stored_session(&client)
                 .filter(|it| it.connection.is_none() && it.facts.username == facts.username);
             // Only its client can change the subscriptions of a session with KubeMQ's grammar.
             let session = session.filter(|it| !it.subscriptions.keys().any(kubemq::is_marker));

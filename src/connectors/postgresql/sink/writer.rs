@@ -150,7 +150,7 @@ impl Writer {
         let Shared { name, cluster, .. } = &*self.shared;
         let client = consumer::client_id(name);
         let end = cluster.read(local_queue::shard(cluster, name), |state| {
-            Some(state.session(&client)?.queue_head.next_seq)
+            Some(state.stored_session(&client)?.queue_head.next_seq)
         });
         for position in probes::positions(
             refused.position + 1..end.flatten().unwrap_or(0),

@@ -12,14 +12,14 @@ use crate::replica::due::DueKey;
 use crate::replica::event::{ConnectOutcome, Event, Outcome};
 use crate::replica::presence::Status;
 use crate::replica::queues::QueueHead;
-use crate::replica::sessions::{Ending, Session, WillAction};
+use crate::replica::sessions::{Ending, StoredSession, WillAction};
 use crate::replica::state::State;
 use crate::signal::removal::RemovalReason;
 use crate::signal::{ConnectionFacts, Initiator, LifecycleEvent};
 
 impl State {
     /// Attaches the connection to the client's session, creating one if none can be resumed. See
-    /// `Session::window` for `window`.
+    /// `StoredSession::window` for `window`.
     pub(super) fn connect(
         &mut self,
         scope: &mut Scope,
@@ -168,18 +168,19 @@ impl State {
     fn create(&mut self, command: &ConnectCommand, window: u16) -> Vec<PacketId> {
         let limit = fault_injection::queue_limit(&command.facts.client_id, command.queue_limit);
         let queue_head = QueueHead::new(limit, command.discard_oldest);
-        let mut session = Session {
+        let mut session = StoredSession {
             connection: Some(command.connection),
             lifecycle: command.lifecycle,
             will: command.will.clone(),
             window,
-            ..Session::offline(
+            ..StoredSession::offline(
                 command.facts.clone(),
                 command.session_expiry_interval_s,
                 queue_head,
             )
         };
-        session.queue.shield(session.window());
+        let shielded = session.window();
+        session.queue.shield(shielded);
         self.sessions
             .create(session, &mut self.due, &mut self.dirty);
         Vec::new()
@@ -226,10 +227,10 @@ impl State {
             DueKey::Session(client.clone())
         });
         session.connection = Some(command.connection);
-        session.facts = command.facts.clone();
+        session.set_facts(command.facts.clone(), &mut self.sessions.footprint);
         session.lifecycle = command.lifecycle;
         session.session_expiry_interval_s = command.session_expiry_interval_s;
-        session.will = command.will.clone();
+        session.set_will(command.will.clone(), &mut self.sessions.footprint);
         let head = &mut session.queue_head;
         let limit = fault_injection::queue_limit(&command.facts.client_id, command.queue_limit);
         if (head.limit, head.discard_oldest) != (limit, command.discard_oldest) {

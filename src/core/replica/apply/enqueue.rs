@@ -120,7 +120,7 @@ impl State {
         {
             self.push_overflowing(&owner(), entry, bounds)
         } else {
-            let queue = (&mut session.queue, &mut session.queue_head);
+            let queue = (&mut *session.queue, &mut session.queue_head);
             self.queues.push(queue, entry, bounds, owner, &mut self.due)
         };
         scope.refused |= pushed == Pushed::Refused && !retained_origin;

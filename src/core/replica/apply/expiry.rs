@@ -6,6 +6,7 @@ use std::ops::Bound;
 
 use super::scope::Scope;
 use crate::replica::due::DueKey;
+use crate::replica::queues::Queue;
 use crate::replica::records::QueueOwner;
 use crate::replica::state::{State, queue_mut};
 use crate::signal::removal::RemovalReason;
@@ -145,7 +146,7 @@ impl State {
     fn expire_queued(&mut self, scope: &mut Scope, owner: QueueOwner, is_heard: bool) {
         let queue = queue_mut(&mut self.sessions, &mut self.groups, &owner);
         let Some(queue) = queue else { return };
-        let expired = queue.take_first_expiring();
+        let expired = self.queues.change(queue, Queue::take_first_expiring);
         self.due.change(None, queue.next_expiry_ms(), || {
             DueKey::Queue(owner.clone())
         });

@@ -208,10 +208,13 @@ impl State {
         client: &ByteString,
         is_chosen: impl Fn(u64) -> bool,
     ) {
-        for (group, slot) in
-            self.sessions
-                .take_unsent(client, is_chosen, &mut self.due, &mut self.dirty)
-        {
+        for (group, slot) in self.sessions.take_unsent(
+            client,
+            is_chosen,
+            &mut self.queues,
+            &mut self.due,
+            &mut self.dirty,
+        ) {
             let owner = QueueOwner::Session(client.clone());
             self.queues
                 .forget_entry(&owner, &slot, &mut self.dirty, &mut self.payloads);

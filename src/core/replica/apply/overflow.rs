@@ -20,7 +20,7 @@ impl State {
             QueueOwner::Session(client) => self
                 .sessions
                 .get_mut(client)
-                .map(|it| (&mut it.queue, &mut it.queue_head)),
+                .map(|it| (&mut *it.queue, &mut it.queue_head)),
             QueueOwner::Group(group) => self
                 .groups
                 .get_mut(group)

@@ -614,6 +614,9 @@ fn check(state: &State) {
     }
     fresh.finish_load();
     assert_eq!(fresh.due, state.due);
+    assert_eq!(fresh.footprint().sessions == 0, state.session_count() == 0);
+    assert_eq!(fresh.replicated_footprint(), state.replicated_footprint());
+    assert!(fresh.sessions().eq(state.sessions()), "a copy is stale");
     assert_eq!(fresh.sessions, state.sessions);
     assert_eq!(fresh.groups, state.groups);
     for (client, groups) in &state.sessions.assigned {

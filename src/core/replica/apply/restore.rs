@@ -17,7 +17,7 @@ use crate::replica::queues::{Bounds, QueueEntry, QueueHead, Slot};
 use crate::replica::records::RecordKey;
 use crate::replica::retained::cursor::RetainedCursor;
 use crate::replica::sessions::{
-    ConsumerAction, Declaration, Session, WillRecord, is_internal, name_of,
+    ConsumerAction, Declaration, StoredSession, WillRecord, is_internal, name_of,
 };
 use crate::replica::state::State;
 use crate::signal::ConnectionFacts;
@@ -80,8 +80,13 @@ impl State {
                 }
                 Step::Retained(message) => {
                     if self.would_restore_retained(message) {
-                        self.retained
-                            .retain(scope.now_ms, message, &mut self.due, &mut self.dirty);
+                        self.retained.retain(
+                            scope.now_ms,
+                            message,
+                            &self.payloads,
+                            &mut self.due,
+                            &mut self.dirty,
+                        );
                     }
                 }
                 Step::Will {
@@ -108,13 +113,13 @@ impl State {
             return;
         }
         let expires_at_ms = expires_in_ms.map(|in_ms| scope.now_ms.saturating_add(in_ms));
-        let session = Session::offline(
+        let session = StoredSession::offline(
             Arc::clone(facts),
             session_expiry_interval_s,
             QueueHead::new(limit, discard_oldest),
         );
         self.sessions.create(
-            Session {
+            StoredSession {
                 expires_at_ms,
                 ..session
             },
@@ -138,9 +143,12 @@ impl State {
     fn restore_received(&mut self, client: &ByteString, packet_id: u16) {
         let session = self
             .sessions
+            .table
             .get_mut(client)
             .filter(|session| session.connection.is_none());
-        if session.is_some_and(|session| session.received.insert(packet_id)) {
+        if session
+            .is_some_and(|session| session.add_received(packet_id, &mut self.sessions.footprint))
+        {
             self.dirty
                 .created(RecordKey::Received(client.clone(), packet_id));
         }
@@ -225,7 +233,9 @@ impl State {
             // PUBREL is meaningful only with the original Packet Identifier.
             None if keeps_seq => {
                 head.next_seq += 1;
-                session.queue.append(Slot::new(entry.clone()));
+                self.queues.change(&mut session.queue, |queue| {
+                    queue.append(Slot::new(entry.clone()))
+                });
                 self.queues
                     .count_entry(0, &mut self.dirty, &mut self.payloads);
             }
@@ -248,7 +258,7 @@ impl State {
         will: &WillRecord,
         due_in_ms: u64,
     ) {
-        let Some(session) = self.sessions.get_mut(client) else {
+        let Some(session) = self.sessions.table.get_mut(client) else {
             return self.publish_will(scope, will);
         };
         if session.connection.is_some() || session.will.is_some() {
@@ -258,7 +268,7 @@ impl State {
             .now_ms
             .saturating_add(due_in_ms)
             .min(session.expires_at_ms.unwrap_or(u64::MAX));
-        session.will = Some(will.clone());
+        session.set_will(Some(will.clone()), &mut self.sessions.footprint);
         session.will_due_ms = Some(due_ms);
         self.due
             .change(None, Some(due_ms), || DueKey::Will(client.clone()));

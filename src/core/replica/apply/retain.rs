@@ -24,9 +24,13 @@ impl State {
     }
 
     pub(super) fn store_retained(&mut self, scope: &Scope, message: &Arc<Message>) {
-        let former = self
-            .retained
-            .retain(scope.now_ms, message, &mut self.due, &mut self.dirty);
+        let former = self.retained.retain(
+            scope.now_ms,
+            message,
+            &self.payloads,
+            &mut self.due,
+            &mut self.dirty,
+        );
         self.retained.changed_index = scope.index;
         self.queue_events.push(QueueEvent::Retained {
             message: Arc::clone(message),

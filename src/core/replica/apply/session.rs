@@ -168,7 +168,7 @@ impl State {
             return superseded();
         };
         if !is_injected(InjectedFault::Qos2IdentifierNotStored)
-            && !session.received.insert(packet_id.get())
+            && !session.add_received(packet_id.get(), &mut self.sessions.footprint)
         {
             return Outcome::Received { duplicate: true };
         }

@@ -10,7 +10,7 @@ use crate::replica::due::DueKey;
 use crate::replica::event::QueueEvent;
 use crate::replica::ids::ConnectionRef;
 use crate::replica::records::Position;
-use crate::replica::sessions::{DueWill, Session, WillRecord};
+use crate::replica::sessions::{DueWill, StoredSession, WillRecord};
 use crate::replica::state::State;
 use crate::signal::ConnectionFacts;
 
@@ -40,7 +40,7 @@ impl State {
     }
 
     /// The sessions whose Wills wait for their delay. It reads all deadlines.
-    pub fn sessions_with_delayed_will(&self) -> impl Iterator<Item = &Session> {
+    pub fn sessions_with_delayed_will(&self) -> impl Iterator<Item = &StoredSession> {
         self.due.through(u64::MAX).filter_map(|(_, key)| {
             let DueKey::Will(client) = key else {
                 return None;
@@ -55,7 +55,7 @@ impl State {
         &'a self,
         user: &str,
         after: Option<&str>,
-    ) -> impl Iterator<Item = &'a Session> + use<'a> {
+    ) -> impl Iterator<Item = &'a StoredSession> + use<'a> {
         self.sessions.table.of_user(user, after)
     }
 
@@ -110,7 +110,9 @@ impl State {
         login: &str,
     ) {
         if let Some(session) = self.sessions.table.current_mut(client, connection) {
-            Arc::make_mut(&mut session.facts).set_login(login);
+            let mut facts = ConnectionFacts::clone(&session.facts);
+            facts.set_login(login);
+            session.set_facts(Arc::new(facts), &mut self.sessions.footprint);
             self.dirty.session(client);
         }
     }

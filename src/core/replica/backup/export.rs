@@ -19,7 +19,7 @@ use crate::replica::records::{
     AccessRecord, PayloadId, QueueOwner, RecordError, RecordKey, Reference, damaged, decode,
     decode_part, decode_with_reference,
 };
-use crate::replica::sessions::{DueWill, Lifetime, Session, decode_session, is_internal};
+use crate::replica::sessions::{DueWill, Lifetime, StoredSession, decode_session, is_internal};
 
 /// The state of an export. It holds a few numbers per session and shared payload of one shard, the
 /// messages that were between shards, and one payload.
@@ -298,7 +298,7 @@ impl<'a> Exporter<'a> {
     }
 
     /// Of a connector only the queue is exported, because the rest is configuration.
-    fn session(&mut self, session: Session, out: &mut Vec<Item>) {
+    fn session(&mut self, session: StoredSession, out: &mut Vec<Item>) {
         let by_ms = self.shard.to_wall_ms;
         if session.is_persistent() {
             self.shard.sessions.insert(
@@ -316,7 +316,7 @@ impl<'a> Exporter<'a> {
                 session_expiry_interval_s: session.session_expiry_interval_s,
                 expires_at_ms: session.expires_at_ms.map(|at_ms| shift(at_ms, by_ms)),
             }));
-            let inline = session.subscriptions.into_values();
+            let inline = session.subscriptions.values().cloned();
             out.extend(inline.map(|subscription| Item::Subscription {
                 client: session.client.clone(),
                 subscription,

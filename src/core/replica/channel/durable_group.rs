@@ -29,9 +29,6 @@ pub const GROUPS_MAX: usize = 1024;
 /// How long a former member's events wait for its client, before the other members get them.
 pub(super) const RESUME_WAIT_MS: u64 = 5_000;
 
-/// The approximate memory of a group.
-pub(super) const GROUP_BYTES: u64 = 2048;
-
 /// The durable groups of one channel.
 #[derive(Debug, Default)]
 pub(crate) struct DurableGroups {

@@ -18,9 +18,6 @@ use crate::replica::ids::NodeId;
 /// The most messages in one lease, and in one `Purge`.
 pub const LEASE_MESSAGES_MAX: u32 = 4096;
 
-/// The approximate memory of an entry, with its share of the trees.
-pub(super) const ENTRY_BYTES: u64 = 112;
-
 /// The index of a queue.
 #[derive(Debug, Default)]
 pub(crate) struct Queue {

@@ -50,7 +50,7 @@ impl Staged {
 #[derive(Debug, Default)]
 pub(crate) struct StagedMessages {
     pub by_number: BTreeMap<u64, Staged>,
-    bytes: usize,
+    pub bytes: usize,
 }
 
 impl StagedMessages {
@@ -104,7 +104,7 @@ impl ChannelUpdate<'_> {
         if message.is_some() && self.channels.staged.bytes >= STAGED_BYTES_MAX {
             return Err(Refusal::QueueFull);
         }
-        session.received.insert(id.get());
+        session.add_received(id.get(), &mut self.sessions.footprint);
         self.dirty
             .created(RecordKey::Received(client.clone(), id.get()));
         let Some(message) = message else {

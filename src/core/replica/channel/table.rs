@@ -7,23 +7,21 @@ use bytestring::ByteString;
 use serde::{Deserialize, Serialize};
 
 use super::command::{HolderId, Refusal, Retention};
-use super::durable_group::{DurableGroups, GROUP_BYTES};
+use super::durable_group::DurableGroups;
 use super::group::Group;
 use super::key::{ChannelKey, Pattern};
 use super::log::{self, Log};
 use super::message::Traffic;
-use super::queue::{self, Queue};
+use super::queue::Queue;
 use super::record::UnwrittenValues;
 use super::session_position::SessionPositions;
 use super::staged::StagedMessages;
 use super::transfer::Transfer;
 use crate::replica::due::{DueKey, DueTimes};
+use crate::replica::footprint::{CHANNEL_BYTES, CHANNEL_ENTRY_BYTES, CHANNEL_GROUP_BYTES};
 use crate::replica::ids::{Incarnation, NodeId, ShardId};
 use crate::replica::records::{ChannelId, ChannelRecord, DirtyRecords};
 use crate::replica::sessions::Sessions;
-
-/// The approximate memory of a channel without messages.
-const CHANNEL_BYTES: u64 = 1024;
 
 /// All channels of a shard.
 #[derive(Debug, Default)]
@@ -325,8 +323,8 @@ impl ChannelUpdate<'_> {
         let is_gone = channel.head.is_deleted && channel.messages() == 0;
         let memory_bytes = CHANNEL_BYTES
             + channel.log.len() * log::SLOT_BYTES
-            + channel.queue.messages * queue::ENTRY_BYTES;
-        let memory_bytes = memory_bytes + channel.groups.by_name.len() as u64 * GROUP_BYTES;
+            + channel.queue.messages * CHANNEL_ENTRY_BYTES;
+        let memory_bytes = memory_bytes + channel.groups.by_name.len() as u64 * CHANNEL_GROUP_BYTES;
         let usage = if is_gone {
             Usage::default()
         } else {

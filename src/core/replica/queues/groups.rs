@@ -15,6 +15,7 @@ use super::queue::{Queue, QueueHead};
 use super::returned::ReturnedEntries;
 use crate::mqtt::GroupId;
 use crate::replica::due::{DueKey, DueTimes};
+use crate::replica::footprint::group_bytes;
 use crate::replica::ids::NodeId;
 use crate::replica::records::{DirtyRecords, QueueOwner, RecordKey};
 
@@ -45,6 +46,8 @@ pub(crate) struct Groups {
     pub returned: ReturnedEntries,
     /// An index of the queues whose limit is `WAITING_LIMIT`.
     pub restored: BTreeSet<GroupId>,
+    /// The memory of `by_id`, without the entries.
+    pub footprint: u64,
 }
 
 impl Groups {
@@ -89,9 +92,14 @@ impl Groups {
                 },
             );
             self.index_limit(id, head.limit);
+            self.footprint += group_bytes(id);
             dirty.created(RecordKey::Group(id.clone()));
         }
         is_missing
+    }
+
+    pub(crate) fn finish_load(&mut self) {
+        self.footprint = self.by_id.keys().map(group_bytes).sum();
     }
 
     /// Keeps new queues from using the numbers below `seq`.
@@ -229,6 +237,7 @@ impl Groups {
         }
         self.returned.remove(id);
         self.restored.remove(id);
+        self.footprint -= group_bytes(id);
         dirty.group_gone(id);
         self.by_id.remove(id)
     }

@@ -3,6 +3,7 @@
 
 mod groups;
 mod held;
+mod lazy;
 mod limits;
 mod on_disk;
 mod overflow;
@@ -16,6 +17,7 @@ mod waits;
 
 pub use groups::Group;
 pub use held::Held;
+pub use lazy::LazyQueue;
 pub use limits::StoredLimits;
 pub use on_disk::READ_ENTRIES_MAX;
 pub use queue::{IN_FLIGHT_MAX, Queue, QueueHead};

@@ -10,6 +10,9 @@ use super::limits::Bounds;
 use super::slot::{QueueEntry, Slot};
 use crate::lazy_box::LazyBox;
 use crate::mqtt::QoS;
+use crate::replica::footprint::{
+    ENTRY_BYTES, EXPIRING_ENTRY_BYTES, EXPIRING_QUEUE_BYTES, QUEUE_BYTES,
+};
 
 /// The default send window of a client, and the largest before cluster version 7. Entries are sent
 /// in order, so in-flight entries are always within the window at the head of the queue.
@@ -17,9 +20,6 @@ pub const IN_FLIGHT_MAX: usize = 50;
 
 /// Limit of entries of retained origin in one queue.
 pub(crate) const RETAINED_ORIGIN_MAX: usize = 100_000;
-
-/// A queue with less capacity than this is never shrunk.
-const SPARE_MIN: usize = 256;
 
 /// The `reserved_seq` of a queue that keeps expired messages.
 pub(crate) const ALL_ENTRIES: u64 = u64::MAX;
@@ -67,6 +67,8 @@ pub struct Queue {
     /// (expiry, `seq`) of the entries the shard may expire: those that have an expiry and are not
     /// shielded.
     pub(crate) expiring: LazyBox<BTreeSet<(u64, u64)>>,
+    /// The entries that have an expiry, shielded or not.
+    pub(crate) expiry_count: u32,
     /// This many entries at the head may be in flight, so the shard does not expire or discard
     /// them.
     pub(crate) shielded: u32,
@@ -208,6 +210,7 @@ impl Queue {
     pub(crate) fn append(&mut self, entry: Slot) {
         self.retained_count += u32::from(entry.is_retained_origin());
         self.bytes += counted_bytes(&entry);
+        self.expiry_count += u32::from(entry.expires_at_ms().is_some());
         if self.entries.len() >= self.shielded() && entry.seq() > self.reserved_seq {
             self.watch(&entry);
         }
@@ -219,16 +222,12 @@ impl Queue {
         let entry = self.entries.remove(index)?;
         self.retained_count -= u32::from(entry.is_retained_origin());
         self.bytes -= counted_bytes(&entry);
+        self.expiry_count -= u32::from(entry.expires_at_ms().is_some());
         debug_assert!(
             self.retained_count as usize <= self.entries.len(),
             "only queued entries are counted"
         );
         self.unwatch_entry(&entry);
-        // Release the memory of a queue that has shrunk.
-        if self.entries.capacity() >= SPARE_MIN && self.entries.len() * 4 <= self.entries.capacity()
-        {
-            self.entries.shrink_to(self.entries.len() * 2);
-        }
         // The first unshielded entry has moved into the shielded range.
         let shielded = self.shielded();
         if index < shielded && !self.expiring.is_empty() && self.entries.len() >= shielded {
@@ -237,11 +236,33 @@ impl Queue {
         Some(entry)
     }
 
+    /// Frees the spare memory of a queue that has shrunk. An empty one keeps none.
+    pub(super) fn shrink(&mut self) {
+        if self.entries.len() * 4 < self.entries.capacity() {
+            self.entries.shrink_to(self.entries.len() * 2);
+        }
+        if self.expiry_count == 0 {
+            self.expiring.clear();
+        }
+    }
+
+    /// The queue's part of `Footprint::queues`.
+    pub(crate) fn footprint(&self) -> u64 {
+        let price = |count: u64, first, each| count.min(1) * first + count * each;
+        price(self.entries.len() as u64, QUEUE_BYTES, ENTRY_BYTES)
+            + price(
+                self.expiry_count.into(),
+                EXPIRING_QUEUE_BYTES,
+                EXPIRING_ENTRY_BYTES,
+            )
+    }
+
     /// Forgets the message of an entry: it waits for PUBCOMP and can't expire any more.
     pub(super) fn forget_message(&mut self, index: usize) {
         self.unwatch(index);
         if let Some(entry) = self.entries.get_mut(index) {
             self.bytes -= counted_bytes(entry);
+            self.expiry_count -= u32::from(entry.expires_at_ms().is_some());
             entry.forget_message();
         }
     }

@@ -25,6 +25,7 @@ pub(crate) struct Queues {
     pub nearly_full: Option<QueueOwner>,
     pub tenants: TenantEntries,
     entry_count: usize,
+    footprint: u64,
 }
 
 /// The new entries of a queue: those from `first` to its end. The index is valid until the next
@@ -45,6 +46,28 @@ pub(crate) enum Loss {
 impl Queues {
     pub(crate) fn entry_count(&self) -> usize {
         self.entry_count
+    }
+
+    /// The sum of `Queue::footprint`.
+    pub(crate) fn footprint(&self) -> u64 {
+        self.footprint
+    }
+
+    /// Adds or removes entries, and updates the footprint.
+    pub(crate) fn change<R>(
+        &mut self,
+        queue: &mut Queue,
+        change: impl FnOnce(&mut Queue) -> R,
+    ) -> R {
+        let before = queue.footprint();
+        let result = change(queue);
+        self.changed(queue, before);
+        result
+    }
+
+    fn changed(&mut self, queue: &mut Queue, footprint_before: u64) {
+        queue.shrink();
+        self.footprint = self.footprint + queue.footprint() - footprint_before;
     }
 
     pub(crate) fn set_limits(&mut self, limits: StoredLimits, dirty: &mut DirtyRecords) {
@@ -92,7 +115,7 @@ impl Queues {
     ) -> Pushed {
         let before_ms = queue.next_expiry_ms();
         let bytes_before = queue.bytes();
-        let pushed = queue.push(head, entry, bounds);
+        let pushed = self.change(queue, |queue| queue.push(head, entry, bounds));
         if pushed != Pushed::Refused {
             due.change(before_ms, queue.next_expiry_ms(), || DueKey::Queue(owner()));
             if queue.became_nearly_full(head, bytes_before, bounds) {
@@ -143,6 +166,7 @@ impl Queues {
             .entries
             .iter()
             .for_each(|slot| self.forget_entry(owner, slot, dirty, payloads));
+        self.footprint -= queue.footprint();
         self.read_ahead.forget(owner);
     }
 
@@ -158,6 +182,7 @@ impl Queues {
         payloads: &mut PayloadStore,
     ) -> Vec<(Slot, Loss)> {
         let before_ms = queue.next_expiry_ms();
+        let footprint_before = queue.footprint();
         let mut lost = Vec::new();
         for (seq, step) in steps {
             let Some(index) = queue.find(*seq) else {
@@ -189,6 +214,7 @@ impl Queues {
                 lost.push((entry, loss));
             }
         }
+        self.changed(queue, footprint_before);
         due.change(before_ms, queue.next_expiry_ms(), || {
             DueKey::Queue(owner.clone())
         });
@@ -203,11 +229,13 @@ impl Queues {
         due: &mut DueTimes,
     ) {
         self.entry_count = 0;
+        self.footprint = 0;
         self.tenants = TenantEntries::default();
         for (owner, queue) in queues {
             self.tenants.load(&owner, queue);
             due.change(None, queue.next_expiry_ms(), || DueKey::Queue(owner));
             self.entry_count += queue.entries.len();
+            self.footprint += queue.footprint();
         }
     }
 

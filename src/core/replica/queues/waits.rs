@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use crate::mqtt::GroupId;
 use crate::replica::due::{DueKey, DueTimes};
+use crate::replica::footprint::group_bytes;
 use crate::replica::records::{DirtyRecords, Record, RecordKey, encode};
 
 #[derive(Debug, Default, PartialEq)]
@@ -15,6 +16,7 @@ pub(crate) struct Waits {
     pub seconds: Option<u32>,
     /// In shard time.
     pub until_ms: BTreeMap<GroupId, u64>,
+    pub footprint: u64,
 }
 
 impl Waits {
@@ -37,6 +39,9 @@ impl Waits {
         };
         let until_ms = now_ms.saturating_add(u64::from(seconds) * 1000);
         let before_ms = self.until_ms.insert(group.clone(), until_ms);
+        if before_ms.is_none() {
+            self.footprint += group_bytes(group);
+        }
         due.change(before_ms, Some(until_ms), || DueKey::Waiting(group.clone()));
         dirty.mark(RecordKey::Waiting(group.clone()));
         before_ms.is_none()
@@ -52,7 +57,9 @@ impl Waits {
 
     /// Ends a wait whose deadline the caller has popped.
     pub(crate) fn end(&mut self, group: &GroupId, dirty: &mut DirtyRecords) {
-        self.until_ms.remove(group);
+        if self.until_ms.remove(group).is_some() {
+            self.footprint -= group_bytes(group);
+        }
         dirty.mark(RecordKey::Waiting(group.clone()));
     }
 
@@ -66,8 +73,9 @@ impl Waits {
         setting.into_iter().chain(waits)
     }
 
-    /// Rebuilds the deadlines, which the caller has cleared.
-    pub(crate) fn finish_load(&self, due: &mut DueTimes) {
+    /// Rebuilds the footprint, and the deadlines, which the caller has cleared.
+    pub(crate) fn finish_load(&mut self, due: &mut DueTimes) {
+        self.footprint = self.until_ms.keys().map(group_bytes).sum();
         for (group, until_ms) in &self.until_ms {
             due.change(None, Some(*until_ms), || DueKey::Waiting(group.clone()));
         }

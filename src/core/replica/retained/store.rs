@@ -12,7 +12,8 @@ use super::tree::RetainedTree;
 use super::unconfirmed::Unconfirmed;
 use crate::mqtt::{Message, SubscriptionFilter};
 use crate::replica::due::{DueKey, DueTimes};
-use crate::replica::payloads::INLINE_BYTES_MAX;
+use crate::replica::footprint::{cursor_bytes, retained_bytes};
+use crate::replica::payloads::{INLINE_BYTES_MAX, PayloadStore};
 use crate::replica::records::{DirtyRecords, RecordKey};
 use crate::tenant::{self, Usage, UsageByTenant};
 
@@ -29,6 +30,9 @@ pub(crate) struct RetainedStore {
     /// The log index of the last `QueueEvent::Retained` since this replica was loaded. See also
     /// `State::count_retained_change_after`.
     pub changed_index: u64,
+    /// The memory of `tree`.
+    pub footprint: u64,
+    pub cursors_footprint: u64,
 }
 
 impl RetainedStore {
@@ -38,6 +42,7 @@ impl RetainedStore {
         &mut self,
         now_ms: u64,
         message: &Arc<Message>,
+        payloads: &PayloadStore,
         due: &mut DueTimes,
         dirty: &mut DirtyRecords,
     ) -> Option<Arc<Message>> {
@@ -47,7 +52,14 @@ impl RetainedStore {
             self.remove(topic, due, dirty);
             return former;
         }
-        let former = self.tree.insert(message.clone());
+        // The payload store finds an uploaded payload by its address.
+        let kept = Arc::new(match payloads.of(message) {
+            Some(_) => message.detached_with(message.payload.clone()),
+            None => message.detached(),
+        });
+        let topic = &kept.topic;
+        let former = self.tree.insert(Arc::clone(&kept));
+        self.footprint += retained_bytes(message);
         if let Some(tenant) = tenant::of_publisher(message) {
             self.tenants.charge(tenant, usage_of(message));
         }
@@ -75,10 +87,11 @@ impl RetainedStore {
         due.change(former.expires_at_ms(), None, || {
             DueKey::Retained(topic.clone())
         });
-        dirty.retained(topic, None);
+        dirty.retained(&former.topic, None);
     }
 
     fn release(&mut self, former: &Message) {
+        self.footprint -= retained_bytes(former);
         if let Some(tenant) = tenant::of_publisher(former) {
             self.tenants.release(tenant, usage_of(former));
         }
@@ -88,13 +101,16 @@ impl RetainedStore {
         &mut self,
         client: &ByteString,
         filter: &ByteString,
-        to: RetainedCursor,
+        mut to: RetainedCursor,
         dirty: &mut DirtyRecords,
     ) {
-        self.cursors
-            .entry(client.clone())
-            .or_default()
-            .insert(filter.clone(), to);
+        // Copies, because the originals may be slices of packets.
+        to.after = to.after.as_deref().map(ByteString::from);
+        self.cursors_footprint += cursor_bytes(filter, to.after.as_deref());
+        let cursors = self.cursors.entry(client.clone()).or_default();
+        if let Some(former) = cursors.insert(ByteString::from(&**filter), to) {
+            self.cursors_footprint -= cursor_bytes(filter, former.after.as_deref());
+        }
         dirty.mark(RecordKey::RetainedCursor(client.clone(), filter.clone()));
     }
 
@@ -111,7 +127,8 @@ impl RetainedStore {
         else {
             return;
         };
-        if cursors.remove(&subscription.filter).is_some() {
+        if let Some(cursor) = cursors.remove(&subscription.filter) {
+            self.cursors_footprint -= cursor_bytes(&subscription.filter, cursor.after.as_deref());
             dirty.gone(RecordKey::RetainedCursor(
                 client.clone(),
                 subscription.filter.clone(),
@@ -124,20 +141,24 @@ impl RetainedStore {
 
     pub(crate) fn forget_session(&mut self, client: &ByteString, dirty: &mut DirtyRecords) {
         self.unconfirmed.remove(client, dirty);
-        for filter in self
-            .cursors
-            .remove(client)
-            .into_iter()
-            .flat_map(|cursors| cursors.into_keys())
-        {
+        for (filter, cursor) in self.cursors.remove(client).into_iter().flatten() {
+            self.cursors_footprint -= cursor_bytes(&filter, cursor.after.as_deref());
             dirty.gone(RecordKey::RetainedCursor(client.clone(), filter));
         }
     }
 
-    /// Rebuilds the tenants' usage, and the deadlines, which the caller has cleared.
+    /// Rebuilds the counts, and the deadlines, which the caller has cleared.
     pub(crate) fn finish_load(&mut self, due: &mut DueTimes) {
         self.tenants = UsageByTenant::default();
+        self.cursors_footprint = self
+            .cursors
+            .values()
+            .flatten()
+            .map(|(filter, cursor)| cursor_bytes(filter, cursor.after.as_deref()))
+            .sum();
+        self.footprint = 0;
         for message in self.tree.iter() {
+            self.footprint += retained_bytes(message);
             if let Some(tenant) = tenant::of_publisher(message) {
                 self.tenants.charge(tenant, usage_of(message));
             }

@@ -40,7 +40,7 @@ impl UnconfirmedValue {
 #[derive(Debug, Default)]
 pub(crate) struct Unconfirmed {
     by_client: BTreeMap<ByteString, Vec<UnconfirmedValue>>,
-    bytes: usize,
+    pub bytes: usize,
 }
 
 impl Unconfirmed {

@@ -10,7 +10,8 @@ use bytestring::ByteString;
 use super::shard::Sessions;
 use crate::mqtt::GroupId;
 use crate::replica::due::{DueKey, DueTimes};
-use crate::replica::queues::Slot;
+use crate::replica::footprint::assignment_bytes;
+use crate::replica::queues::{Queues, Slot};
 use crate::replica::records::{DirtyRecords, QueueOwner, RecordKey};
 use crate::signal::Receiver;
 
@@ -23,10 +24,13 @@ impl Sessions {
         group: &GroupId,
         dirty: &mut DirtyRecords,
     ) {
-        self.assigned
+        let former = self
+            .assigned
             .entry(client.clone())
             .or_default()
             .insert(seq, group.clone());
+        self.footprint.queues += assignment_bytes(group);
+        self.footprint.queues -= former.as_ref().map_or(0, assignment_bytes);
         dirty.created(RecordKey::Assigned(client.clone(), seq));
     }
 
@@ -35,6 +39,7 @@ impl Sessions {
         &mut self,
         client: &ByteString,
         is_chosen: impl Fn(u64) -> bool,
+        queues: &mut Queues,
         due: &mut DueTimes,
         dirty: &mut DirtyRecords,
     ) -> Vec<(GroupId, Slot)> {
@@ -54,11 +59,12 @@ impl Sessions {
         let before_ms = session.queue.next_expiry_ms();
         let mut returned = Vec::new();
         for (seq, group) in unsent {
+            self.footprint.queues -= assignment_bytes(&group);
             dirty.gone(RecordKey::Assigned(client.clone(), seq));
             let Some(slot) = session
                 .queue
                 .find(seq)
-                .and_then(|index| session.queue.take(index))
+                .and_then(|index| queues.change(&mut session.queue, |queue| queue.take(index)))
             else {
                 continue;
             };
@@ -99,7 +105,8 @@ impl Sessions {
         let Some(groups) = self.assigned.get_mut(client) else {
             return;
         };
-        if groups.remove(&seq).is_some() {
+        if let Some(group) = groups.remove(&seq) {
+            self.footprint.queues -= assignment_bytes(&group);
             dirty.gone(RecordKey::Assigned(client.clone(), seq));
         }
         if groups.is_empty() {

@@ -10,6 +10,7 @@ use bytestring::ByteString;
 use serde::{Deserialize, Serialize};
 
 use super::session::WillRecord;
+use crate::replica::footprint::{message_bytes, session_bytes};
 use crate::replica::records::{DirtyRecords, Position, Record, RecordKey, encode};
 use crate::signal::ConnectionFacts;
 
@@ -25,6 +26,12 @@ pub struct DueWill {
     pub is_allowed: bool,
 }
 
+impl DueWill {
+    fn footprint(&self) -> u64 {
+        session_bytes(&self.facts) + message_bytes(&self.will.message)
+    }
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct DueWills {
     /// Wills without a recorded login are checked too.
@@ -35,6 +42,7 @@ pub(crate) struct DueWills {
     /// The outbox position of the last checked Will that this replica has published since it was
     /// loaded.
     pub last_published: Position,
+    pub footprint: u64,
 }
 
 impl PartialEq for DueWills {
@@ -73,6 +81,7 @@ impl DueWills {
 
     pub(crate) fn load(&mut self, id: Position, will: DueWill) {
         self.by_client.insert((will.facts.client_id.clone(), id));
+        self.footprint += will.footprint();
         self.waiting.insert(id, will);
     }
 
@@ -124,7 +133,9 @@ impl DueWills {
     }
 
     fn remove(&mut self, id: Position, dirty: &mut DirtyRecords) -> Option<WillRecord> {
-        let DueWill { facts, will, .. } = self.waiting.remove(&id)?;
+        let removed = self.waiting.remove(&id)?;
+        self.footprint -= removed.footprint();
+        let DueWill { facts, will, .. } = removed;
         self.by_client.remove(&(facts.client_id.clone(), id));
         dirty.gone(RecordKey::DueWill(id));
         Some(will)

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytestring::ByteString;
 
-use super::session::{Session, WillRecord};
+use super::session::{StoredSession, WillRecord};
 use super::shard::Sessions;
 use crate::fault_injection::{InjectedFault, is_injected};
 use crate::replica::due::{DueKey, DueTimes};
@@ -106,6 +106,8 @@ impl Sessions {
     ) -> Option<Ended> {
         let session = self.table.get_mut(client)?;
         let connection = session.connection.take()?;
+        // The deadlines share the session's copy of the id.
+        let client = &session.client.clone();
         debug_assert!(
             session.expires_at_ms.is_none(),
             "a connected session has no expiry time"
@@ -127,9 +129,15 @@ impl Sessions {
             session.queue_head.sent_seq = sent_seq;
             dirty.session_queue(client);
         }
+        self.footprint.wills -= session.will_bytes();
         let will = resolve_will(session, ending.will, session_ends, now_ms);
+        self.footprint.wills += session.will_bytes();
         due.change(None, session.will_due_ms, || DueKey::Will(client.clone()));
         if !session_ends {
+            self.shared_names.share(session);
+            if session.received.is_empty() {
+                session.received.clear();
+            }
             session.expires_at_ms = session.expiry_after(now_ms);
             due.change(None, session.expires_at_ms, || {
                 DueKey::Session(client.clone())
@@ -183,6 +191,7 @@ impl Sessions {
             due.change(None, Some(again_ms), || DueKey::Will(client.clone()));
             return session.will.clone();
         }
+        self.footprint.wills -= session.will_bytes();
         session.will.take()
     }
 
@@ -204,7 +213,7 @@ impl Sessions {
 /// Returns the Will of an ended connection if it is to be published now. Otherwise schedules it in
 /// `will_due_ms` or discards it.
 fn resolve_will(
-    session: &mut Session,
+    session: &mut StoredSession,
     action: WillAction,
     session_ends: bool,
     now_ms: u64,
@@ -226,7 +235,7 @@ fn resolve_will(
     }
 }
 
-impl Session {
+impl StoredSession {
     /// When the session expires if its connection ends at `ended_ms`.
     pub(super) fn expiry_after(&self, ended_ms: u64) -> Option<u64> {
         let interval_s = self.session_expiry_interval_s;

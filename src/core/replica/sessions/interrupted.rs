@@ -7,7 +7,7 @@
 
 use bytestring::ByteString;
 
-use super::session::Session;
+use super::session::StoredSession;
 use super::shard::Sessions;
 use super::table::Stored;
 use crate::replica::due::{DueKey, DueTimes};
@@ -35,13 +35,17 @@ impl Sessions {
 
     /// The session, unless it has expired. An interrupted session expires only by `Command::Expire`,
     /// because other commands can precede the restart of its deadlines.
-    pub(crate) fn unexpired(&self, client: &str, now_ms: u64) -> Option<&Session> {
+    pub(crate) fn unexpired(&self, client: &str, now_ms: u64) -> Option<&StoredSession> {
         self.table
             .get(client)
             .filter(|session| !session.is_expired(now_ms) || self.interrupted.contains(client))
     }
 
-    pub(crate) fn unexpired_mut(&mut self, client: &str, now_ms: u64) -> Option<&mut Session> {
+    pub(crate) fn unexpired_mut(
+        &mut self,
+        client: &str,
+        now_ms: u64,
+    ) -> Option<&mut StoredSession> {
         self.table
             .get_mut(client)
             .filter(|session| !session.is_expired(now_ms) || self.interrupted.contains(client))

@@ -11,7 +11,7 @@
 use bytestring::ByteString;
 use serde::{Deserialize, Serialize};
 
-use super::session::{Session, SubscriptionRecord};
+use super::session::{StoredSession, SubscriptionRecord};
 use crate::mqtt::SubscriptionFilter;
 use crate::replica::presence::Stamp;
 use crate::replica::queues::QueueHead;
@@ -59,7 +59,7 @@ struct Inline<S, R> {
 
 impl Layout {
     /// The layout in which a session is written.
-    pub(crate) fn of(session: &Session, format: SessionFormat) -> Self {
+    pub(crate) fn of(session: &StoredSession, format: SessionFormat) -> Self {
         let is_separate = format == SessionFormat::Separate;
         Self {
             format: Some(format),
@@ -70,7 +70,7 @@ impl Layout {
     }
 
     /// Adds the head's record if the queue has had its first message.
-    pub(crate) fn add_head_if_needed(&mut self, session: &Session) {
+    pub(crate) fn add_head_if_needed(&mut self, session: &StoredSession) {
         self.has_head_record |= needs_head_record(session);
     }
 
@@ -78,7 +78,7 @@ impl Layout {
     pub(crate) fn for_each_difference(
         self,
         other: Self,
-        session: &Session,
+        session: &StoredSession,
         mut visit: impl FnMut(RecordKey),
     ) {
         let client = &session.client;
@@ -115,7 +115,7 @@ impl Layout {
     }
 
     /// The value of the session's own record; `None` if it has none.
-    pub(crate) fn encode(self, session: &Session, stamp: Stamp) -> Option<Vec<u8>> {
+    pub(crate) fn encode(self, session: &StoredSession, stamp: Stamp) -> Option<Vec<u8>> {
         Some(match self.format? {
             SessionFormat::Separate => encode(session),
             SessionFormat::Inline => encode_versioned(
@@ -138,16 +138,17 @@ impl Layout {
 pub(crate) fn decode_session(
     key: &[u8],
     value: &[u8],
-) -> Result<(Session, Layout, Stamp), RecordError> {
+) -> Result<(StoredSession, Layout, Stamp), RecordError> {
     let layout = |format, has_subscription_records| Layout {
         format: Some(format),
         has_subscription_records,
         ..Layout::default()
     };
-    let inline = match decode_versioned::<Stamp, Inline<Session, SubscriptionRecord>>(key, value)? {
-        None => decode_inline(key, value)?.map(|inline| (Stamp::default(), inline)),
-        versioned => versioned,
-    };
+    let inline =
+        match decode_versioned::<Stamp, Inline<StoredSession, SubscriptionRecord>>(key, value)? {
+            None => decode_inline(key, value)?.map(|inline| (Stamp::default(), inline)),
+            versioned => versioned,
+        };
     let Some((stamp, inline)) = inline else {
         return Ok((
             decode(key, value)?,
@@ -162,30 +163,26 @@ pub(crate) fn decode_session(
         discard_oldest,
         subscriptions,
     } = inline;
-    let mut session = Session {
+    let mut session = StoredSession {
         window,
         queue_head: QueueHead::new(queue_limit, discard_oldest),
         ..session
     };
     let layout = layout(SessionFormat::Inline, subscriptions.is_none());
     for subscription in subscriptions.into_iter().flatten() {
-        if session
-            .subscriptions
-            .insert(subscription.filter.clone(), subscription)
-            .is_some()
-        {
+        if session.subscriptions.insert(subscription).is_some() {
             return Err(damaged(key, "it has a subscription twice"));
         }
     }
     Ok((session, layout, stamp))
 }
 
-fn needs_head_record(session: &Session) -> bool {
+fn needs_head_record(session: &StoredSession) -> bool {
     let head = &session.queue_head;
     *head != QueueHead::new(head.limit, head.discard_oldest)
 }
 
-fn subscriptions_fit(session: &Session) -> bool {
+fn subscriptions_fit(session: &StoredSession) -> bool {
     let bytes = |filter: &SubscriptionFilter| {
         filter.filter.len() + filter.share.as_ref().map_or(0, |share| share.len())
     };

@@ -11,9 +11,12 @@ mod interrupted;
 mod keep_expired;
 mod layout;
 mod lifetime;
+mod released;
 mod session;
 mod shard;
+mod shared_names;
 mod slots;
+mod subscription_set;
 mod subscriptions;
 mod table;
 mod window;
@@ -25,7 +28,9 @@ pub use consumer::{
 };
 pub use cut_off::CutOff;
 pub use due_wills::DueWill;
-pub use session::{Session, SubscriptionRecord, WillRecord};
+pub use released::Session;
+pub use session::{StoredSession, SubscriptionRecord, WillRecord};
+pub use subscription_set::SubscriptionSet;
 
 pub(super) use ending::{Ending, WillAction};
 pub(super) use keep_expired::keep_expired_change;

@@ -1,21 +1,26 @@
 //! A session as the shard stores it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytestring::ByteString;
 use serde::{Deserialize, Serialize};
 
+use super::subscription_set::SubscriptionSet;
 use crate::lazy_box::LazyBox;
 use crate::mqtt::packet::SubscriptionOptions;
 use crate::mqtt::{GroupId, Message, SubscriptionFilter};
+use crate::replica::footprint::{
+    Footprint, PACKET_ID_BYTES, message_bytes, session_bytes, subscription_bytes,
+};
 use crate::replica::ids::ConnectionRef;
-use crate::replica::queues::{IN_FLIGHT_MAX, Queue, QueueHead};
+use crate::replica::queues::{IN_FLIGHT_MAX, LazyQueue, QueueHead};
 use crate::signal::ConnectionFacts;
 
-/// A client's session.
+/// A client's session. The order of the fields is part of the data format.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Session {
+#[non_exhaustive]
+pub struct StoredSession {
     pub client: ByteString,
     /// The connection, while there is one.
     pub connection: Option<ConnectionRef>,
@@ -32,13 +37,13 @@ pub struct Session {
     /// Not part of this struct's released encoding, like the fields below. See `layout` for their
     /// records.
     #[serde(skip)]
-    pub subscriptions: BTreeMap<SubscriptionFilter, SubscriptionRecord>,
+    pub subscriptions: SubscriptionSet,
     /// QoS 2 Packet Identifiers that await PUBREL. Stored as one record each.
     #[serde(skip)]
     pub received: LazyBox<BTreeSet<u16>>,
     /// Stored as one record per entry.
     #[serde(skip)]
-    pub queue: Queue,
+    pub queue: LazyQueue,
     /// Has its own record from the first message on, because it changes with each one.
     #[serde(skip)]
     pub queue_head: QueueHead,
@@ -47,7 +52,7 @@ pub struct Session {
     pub window: u16,
 }
 
-impl Session {
+impl StoredSession {
     /// A session without a connection, subscriptions or messages.
     pub(crate) fn offline(
         facts: Arc<ConnectionFacts>,
@@ -63,9 +68,9 @@ impl Session {
             will: None,
             will_due_ms: None,
             expires_at_ms: None,
-            subscriptions: BTreeMap::new(),
+            subscriptions: SubscriptionSet::default(),
             received: LazyBox::default(),
-            queue: Queue::default(),
+            queue: LazyQueue::default(),
             queue_head,
             window: 0,
         }
@@ -73,11 +78,43 @@ impl Session {
 
     /// The number of entries at the head of the queue that may be in flight.
     pub fn window(&self) -> usize {
-        if self.window == 0 {
-            IN_FLIGHT_MAX
-        } else {
-            usize::from(self.window)
+        window_len(self.window)
+    }
+
+    /// The memory of the session without its queue. It visits all subscriptions.
+    pub(super) fn footprint(&self) -> Footprint {
+        Footprint {
+            sessions: session_bytes(&self.facts)
+                + self.received.get().map_or(0, BTreeSet::len) as u64 * PACKET_ID_BYTES,
+            subscriptions: self.subscriptions.keys().map(subscription_bytes).sum(),
+            wills: self.will_bytes(),
+            ..Footprint::default()
         }
+    }
+
+    pub(super) fn will_bytes(&self) -> u64 {
+        self.will
+            .as_ref()
+            .map_or(0, |will| message_bytes(&will.message))
+    }
+
+    /// Like the methods below, it updates `total`, which is `Sessions::footprint`.
+    pub(crate) fn set_will(&mut self, will: Option<WillRecord>, total: &mut Footprint) {
+        total.wills -= self.will_bytes();
+        self.will = will;
+        total.wills += self.will_bytes();
+    }
+
+    pub(crate) fn set_facts(&mut self, facts: Arc<ConnectionFacts>, total: &mut Footprint) {
+        total.sessions = total.sessions + session_bytes(&facts) - session_bytes(&self.facts);
+        self.facts = facts;
+    }
+
+    /// Stores a QoS 2 Packet Identifier. Returns whether it is new.
+    pub(crate) fn add_received(&mut self, packet_id: u16, total: &mut Footprint) -> bool {
+        let is_new = self.received.insert(packet_id);
+        total.sessions += u64::from(is_new) * PACKET_ID_BYTES;
+        is_new
     }
 
     /// The prefix of the session's topics.
@@ -92,7 +129,7 @@ impl Session {
             share: Some(ByteString::new()),
             filter: ByteString::new(),
         };
-        self.subscriptions.range(first..).map(|(_, record)| record)
+        self.subscriptions.starting_at(&first)
     }
 
     /// The filters that begin with `prefix` and are not shared. No others are visited.
@@ -103,8 +140,8 @@ impl Session {
             filter: ByteString::from_static(prefix),
         };
         self.subscriptions
-            .range(first..)
-            .map(|(key, _)| key)
+            .starting_at(&first)
+            .map(|record| &record.filter)
             .take_while(move |key| key.share.is_none() && key.filter.starts_with(prefix))
             .map(|key| &key.filter)
     }
@@ -131,6 +168,14 @@ impl Session {
     }
 }
 
+pub(super) fn window_len(window: u16) -> usize {
+    if window == 0 {
+        IN_FLIGHT_MAX
+    } else {
+        usize::from(window)
+    }
+}
+
 /// A Will as stored.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct WillRecord {
@@ -146,6 +191,17 @@ pub struct SubscriptionRecord {
     pub identifier: Option<u32>,
 }
 
+impl SubscriptionRecord {
+    /// A copy that does not keep the SUBSCRIBE packet in memory.
+    pub(super) fn detached(&self) -> Self {
+        let filter = SubscriptionFilter {
+            share: self.filter.share.as_deref().map(ByteString::from),
+            filter: ByteString::from(&*self.filter.filter),
+        };
+        Self { filter, ..*self }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -155,7 +211,7 @@ mod tests {
 
     #[test]
     fn a_range_of_subscriptions_leaves_out_a_thousand_others() {
-        let mut session = Session::offline(facts("c"), 1, QueueHead::new(1, false));
+        let mut session = StoredSession::offline(facts("c"), 1, QueueHead::new(1, false));
         let options = SubscriptionOptions {
             qos: QoS::AtLeastOnce,
             no_local: false,
@@ -174,14 +230,11 @@ mod tests {
             .chain(special.map(str::to_owned))
         {
             let filter = SubscriptionFilter::parse(&text.into()).unwrap();
-            session.subscriptions.insert(
-                filter.clone(),
-                SubscriptionRecord {
-                    filter,
-                    options,
-                    identifier: None,
-                },
-            );
+            session.subscriptions.insert(SubscriptionRecord {
+                filter,
+                options,
+                identifier: None,
+            });
         }
         assert!(
             session

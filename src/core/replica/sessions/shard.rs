@@ -11,14 +11,16 @@ use super::due_wills::DueWills;
 use super::keep_expired::reservation;
 use super::layout::Layout;
 use super::lifetime::Lifetime;
-use super::session::Session;
+use super::session::StoredSession;
+use super::shared_names::SharedNames;
 use super::table::{SessionTable, Stored};
 use crate::mqtt::GroupId;
 use crate::mqtt::packet::PacketId;
 use crate::replica::due::{DueKey, DueTimes};
+use crate::replica::footprint::{Footprint, PACKET_ID_BYTES, assignment_bytes};
 use crate::replica::ids::{ConnectionRef, Incarnation, NodeId};
 use crate::replica::presence::Stamp;
-use crate::replica::queues::{Bounds, Queue};
+use crate::replica::queues::Bounds;
 use crate::replica::records::{ConsumerRecord, DirtyRecords, QueueOwner, RecordKey};
 
 /// The sessions of a shard.
@@ -36,20 +38,23 @@ pub(crate) struct Sessions {
     /// The offline sessions whose deadlines restart after an outage.
     pub interrupted: BTreeSet<ByteString>,
     pub cut_offs: CutOffs,
+    pub(super) shared_names: SharedNames,
 
     // Derived from the above; rebuilt by `finish_load`.
     pub(super) connected: BTreeMap<(NodeId, Incarnation), usize>,
     /// The number of connections of each mount point that has any.
     pub(super) mounted: BTreeMap<Box<str>, usize>,
     pub(super) subscription_count: usize,
+    /// The memory of `table` without its queues, and of `assigned`.
+    pub footprint: Footprint,
 }
 
 impl Sessions {
-    pub(crate) fn get(&self, client: &str) -> Option<&Session> {
+    pub(crate) fn get(&self, client: &str) -> Option<&StoredSession> {
         self.table.get(client)
     }
 
-    pub(crate) fn get_mut(&mut self, client: &str) -> Option<&mut Session> {
+    pub(crate) fn get_mut(&mut self, client: &str) -> Option<&mut StoredSession> {
         self.table.get_mut(client)
     }
 
@@ -69,7 +74,7 @@ impl Sessions {
     /// Adds a session without subscriptions or messages. The caller counts its connection.
     pub(crate) fn create(
         &mut self,
-        session: Session,
+        session: StoredSession,
         due: &mut DueTimes,
         dirty: &mut DirtyRecords,
     ) {
@@ -82,6 +87,7 @@ impl Sessions {
             DueKey::Session(client.clone())
         });
         dirty.session(client);
+        self.footprint = self.footprint + session.footprint();
         self.table
             .insert(session, Layout::default(), Stamp::default());
     }
@@ -116,6 +122,7 @@ impl Sessions {
             return;
         };
         if session.received.remove(&packet_id.get()) {
+            self.footprint.sessions -= PACKET_ID_BYTES;
             dirty.gone(RecordKey::Received(client.clone(), packet_id.get()));
         }
     }
@@ -126,7 +133,7 @@ impl Sessions {
         client: &ByteString,
         due: &mut DueTimes,
         dirty: &mut DirtyRecords,
-    ) -> Option<Session> {
+    ) -> Option<StoredSession> {
         let Stored {
             session, layout, ..
         } = self.table.remove(client)?;
@@ -135,6 +142,10 @@ impl Sessions {
             DueKey::Session(client.clone())
         });
         self.subscription_count -= session.subscriptions.len();
+        let freed = session.footprint();
+        self.footprint.sessions -= freed.sessions;
+        self.footprint.subscriptions -= freed.subscriptions;
+        self.footprint.wills -= freed.wills;
         self.clear_interrupted(client, dirty);
         dirty.session_gone(client);
         if layout.format.is_some() {
@@ -144,12 +155,8 @@ impl Sessions {
         for packet_id in session.received.iter() {
             dirty.gone(RecordKey::Received(client.clone(), *packet_id));
         }
-        for seq in self
-            .assigned
-            .remove(client)
-            .into_iter()
-            .flat_map(|groups| groups.into_keys())
-        {
+        for (seq, group) in self.assigned.remove(client).into_iter().flatten() {
+            self.footprint.queues -= assignment_bytes(&group);
             dirty.gone(RecordKey::Assigned(client.clone(), seq));
         }
         if is_internal(client) && self.consumers.remove(client).is_some() {
@@ -213,19 +220,10 @@ impl Sessions {
         });
     }
 
-    /// Adds a session from its record. All its entries are shielded until `finish_load`.
-    pub(crate) fn load(&mut self, session: Session, layout: Layout, stamp: Stamp) {
-        self.table.insert(
-            Session {
-                queue: Queue {
-                    shielded: u32::MAX,
-                    ..Queue::default()
-                },
-                ..session
-            },
-            layout,
-            stamp,
-        );
+    /// Adds a session from its record.
+    pub(crate) fn load(&mut self, mut session: StoredSession, layout: Layout, stamp: Stamp) {
+        self.shared_names.share(&mut session);
+        self.table.insert(session, layout, stamp);
     }
 
     /// Rebuilds the counts, the queues' expiry indexes, and the deadlines of sessions and Wills,
@@ -234,6 +232,11 @@ impl Sessions {
         self.connected.clear();
         self.mounted.clear();
         self.subscription_count = 0;
+        let assigned = self.assigned.values().flat_map(BTreeMap::values);
+        self.footprint = Footprint {
+            queues: assigned.map(assignment_bytes).sum(),
+            ..Footprint::default()
+        };
         self.table.for_each_mut(|session| {
             let client = &session.client;
             if let Some(connection) = session.connection {
@@ -247,11 +250,8 @@ impl Sessions {
             }
             session.queue.shield(usize::MAX);
             session.queue.set_begun(session.queue_head.sent_seq);
-            session.queue.shield(if session.connection.is_some() {
-                session.window()
-            } else {
-                0
-            });
+            let shielded = session.connection.map_or(0, |_| session.window());
+            session.queue.shield(shielded);
             if self.consumers.contains_key(client) {
                 session.queue.reserve(reservation(
                     self.checkpoints.get(client),
@@ -263,6 +263,7 @@ impl Sessions {
                 DueKey::Session(client.clone())
             });
             self.subscription_count += session.subscriptions.len();
+            self.footprint = self.footprint + session.footprint();
         });
     }
 }

@@ -3,15 +3,14 @@
 use bytestring::ByteString;
 
 use super::consumer::{Declaration, internal_facts};
-use super::layout::Layout;
-use super::session::{Session, SubscriptionRecord};
+use super::session::{StoredSession, SubscriptionRecord};
 use super::shard::Sessions;
 use super::table::Stored;
 use crate::mqtt::packet::{RetainHandling, SubscriptionOptions};
 use crate::mqtt::{QoS, SubscriptionFilter};
 use crate::replica::due::DueTimes;
+use crate::replica::footprint::subscription_bytes;
 use crate::replica::ids::ConnectionRef;
-use crate::replica::presence::Stamp;
 use crate::replica::queues::QueueHead;
 use crate::replica::records::{ConsumerRecord, DirtyRecords, RecordKey};
 
@@ -39,20 +38,24 @@ impl Sessions {
         } = self.table.subscriber_mut(client, connection)?;
         let mut existed = Vec::with_capacity(subscriptions.len());
         for subscription in subscriptions {
-            let former = session
-                .subscriptions
-                .insert(subscription.filter.clone(), subscription.clone());
+            let former = session.subscriptions.get(&subscription.filter);
             existed.push(former.is_some());
-            self.subscription_count += usize::from(former.is_none());
-            if former.as_ref() != Some(subscription) {
-                let mark = if former.is_some() {
-                    DirtyRecords::mark
-                } else {
-                    DirtyRecords::created
-                };
-                layout.mark_subscription(client, &subscription.filter, dirty, mark);
-                on_change(SubscriptionChange::Set(subscription.clone()));
+            if former == Some(subscription) {
+                continue;
             }
+            let mark = if session
+                .subscriptions
+                .insert(subscription.detached())
+                .is_some()
+            {
+                DirtyRecords::mark
+            } else {
+                self.subscription_count += 1;
+                self.footprint.subscriptions += subscription_bytes(&subscription.filter);
+                DirtyRecords::created
+            };
+            layout.mark_subscription(client, &subscription.filter, dirty, mark);
+            on_change(SubscriptionChange::Set(subscription.clone()));
         }
         Some(existed)
     }
@@ -76,6 +79,7 @@ impl Sessions {
             existed.push(found);
             if found {
                 self.subscription_count -= 1;
+                self.footprint.subscriptions -= subscription_bytes(filter);
                 layout.mark_subscription(client, filter, dirty, DirtyRecords::gone);
                 on_change(SubscriptionChange::Removed(filter.clone()));
             }
@@ -100,9 +104,8 @@ impl Sessions {
         if !session.is_persistent() || session.subscriptions.contains_key(&subscription.filter) {
             return;
         }
-        session
-            .subscriptions
-            .insert(subscription.filter.clone(), subscription.clone());
+        session.subscriptions.insert(subscription.detached());
+        self.footprint.subscriptions += subscription_bytes(&subscription.filter);
         self.subscription_count += 1;
         layout.mark_subscription(client, &subscription.filter, dirty, DirtyRecords::created);
         on_change(SubscriptionChange::Set(subscription.clone()));
@@ -119,14 +122,11 @@ impl Sessions {
         mut on_change: impl FnMut(SubscriptionChange),
     ) {
         if self.table.get(client).is_none() {
-            self.table.insert(
-                Session::offline(
-                    internal_facts(client, now_ms),
-                    u32::MAX,
-                    QueueHead::default(),
-                ),
-                Layout::default(),
-                Stamp::default(),
+            let facts = internal_facts(client, now_ms);
+            self.create(
+                StoredSession::offline(facts, u32::MAX, QueueHead::default()),
+                due,
+                dirty,
             );
             self.update_reservation(client, due);
         }
@@ -149,24 +149,20 @@ impl Sessions {
             retain_as_published: true,
             retain_handling: RetainHandling::DoNotSend,
         };
-        let subscription = |filter: &ByteString| {
+        self.footprint.subscriptions -= session.footprint().subscriptions;
+        let former = std::mem::take(&mut session.subscriptions);
+        for filter in &declaration.filters {
             let filter = SubscriptionFilter {
                 share: None,
                 filter: filter.clone(),
             };
-            (
-                filter.clone(),
-                SubscriptionRecord {
-                    filter,
-                    options,
-                    identifier: None,
-                },
-            )
-        };
-        let former = std::mem::replace(
-            &mut session.subscriptions,
-            declaration.filters.iter().map(subscription).collect(),
-        );
+            session.subscriptions.insert(SubscriptionRecord {
+                filter,
+                options,
+                identifier: None,
+            });
+        }
+        self.footprint.subscriptions += session.footprint().subscriptions;
         self.subscription_count =
             self.subscription_count + session.subscriptions.len() - former.len();
         // New filters come first, so that a topic that both sets match always has a route.
@@ -179,11 +175,11 @@ impl Sessions {
             on_change(SubscriptionChange::Set(record.clone()));
         }
         for filter in former
-            .into_keys()
+            .keys()
             .filter(|filter| !session.subscriptions.contains_key(filter))
         {
-            layout.mark_subscription(client, &filter, dirty, DirtyRecords::gone);
-            on_change(SubscriptionChange::Removed(filter));
+            layout.mark_subscription(client, filter, dirty, DirtyRecords::gone);
+            on_change(SubscriptionChange::Removed(filter.clone()));
         }
     }
 }

@@ -19,7 +19,8 @@ use hashbrown::hash_table::Entry;
 
 use super::layout::Layout;
 use super::lifetime::Lifetime;
-use super::session::Session;
+use super::released::Session;
+use super::session::StoredSession;
 use super::slots::Slots;
 use crate::replica::ids::ConnectionRef;
 use crate::replica::presence::Stamp;
@@ -39,19 +40,23 @@ pub(crate) struct SessionTable {
     ordered: OnceLock<BTreeSet<ByteString>>,
     /// Like `ordered`, for the sessions that have a user name.
     by_user: OnceLock<BTreeSet<UserKey>>,
+    /// The copies that `released` has made, by slot. The broker itself makes none.
+    copies: OnceLock<Vec<OnceLock<Box<Session>>>>,
+    /// The slot that was last borrowed for a change.
+    last_changed: u32,
 }
 
 /// A user name and a client id.
 type UserKey = (Arc<str>, ByteString);
 
-fn user_key(session: &Session) -> Option<UserKey> {
+fn user_key(session: &StoredSession) -> Option<UserKey> {
     Some((session.facts.username.clone()?, session.client.clone()))
 }
 
 /// A session, the records that it has on disk, and its last change of presence.
 #[derive(Debug)]
 pub(crate) struct Stored {
-    pub session: Session,
+    pub session: StoredSession,
     pub layout: Layout,
     pub stamp: Stamp,
     pub lifetime: Lifetime,
@@ -83,6 +88,8 @@ impl Default for SessionTable {
             len: 0,
             ordered: OnceLock::new(),
             by_user: OnceLock::new(),
+            copies: OnceLock::new(),
+            last_changed: 0,
         }
     }
 }
@@ -120,14 +127,44 @@ impl SessionTable {
     }
 
     pub(crate) fn stored_mut(&mut self, client: &str) -> Option<&mut Stored> {
-        self.slots.get_mut(self.slot_of(client)?)
+        let slot = self.slot_of(client)?;
+        self.forget_copy(slot);
+        // Any change may allocate or empty a queue, so the table frees it and not each caller.
+        let previous = std::mem::replace(&mut self.last_changed, slot);
+        if previous != slot
+            && let Some(stored) = self.slots.get_mut(previous)
+        {
+            stored.session.queue.free_if_unused();
+        }
+        self.slots.get_mut(slot)
     }
 
-    pub(crate) fn get(&self, client: &str) -> Option<&Session> {
+    /// A copy of a session in its released form, which is kept until the session changes.
+    pub(crate) fn released(&self, client: &str) -> Option<&Session> {
+        let slot = self.slot_of(client)?;
+        let session = &self.slots.get(slot)?.session;
+        let copies = self
+            .copies
+            .get_or_init(|| vec![OnceLock::new(); self.slots.capacity()]);
+        Some(
+            copies
+                .get(slot as usize)?
+                .get_or_init(|| Box::new(Session::of(session))),
+        )
+    }
+
+    fn forget_copy(&mut self, slot: u32) {
+        if let Some(copies) = self.copies.get_mut() {
+            copies.resize_with(self.slots.capacity(), OnceLock::new);
+            copies[slot as usize].take();
+        }
+    }
+
+    pub(crate) fn get(&self, client: &str) -> Option<&StoredSession> {
         self.stored(client).map(|stored| &stored.session)
     }
 
-    pub(crate) fn get_mut(&mut self, client: &str) -> Option<&mut Session> {
+    pub(crate) fn get_mut(&mut self, client: &str) -> Option<&mut StoredSession> {
         self.stored_mut(client).map(|stored| &mut stored.session)
     }
 
@@ -136,7 +173,7 @@ impl SessionTable {
         &mut self,
         client: &str,
         connection: ConnectionRef,
-    ) -> Option<&mut Session> {
+    ) -> Option<&mut StoredSession> {
         self.stored_mut(client)
             .map(|stored| &mut stored.session)
             .filter(|session| session.connection == Some(connection))
@@ -154,7 +191,7 @@ impl SessionTable {
     }
 
     /// Inserts a session, replacing any with the same client id.
-    pub(super) fn insert(&mut self, session: Session, layout: Layout, stamp: Stamp) {
+    pub(super) fn insert(&mut self, session: StoredSession, layout: Layout, stamp: Stamp) {
         self.index_user(&session.client, session.facts.username.as_ref());
         let hash = self.hasher.hash_one(&*session.client);
         let part = &mut self.parts[part_of(hash)];
@@ -167,30 +204,28 @@ impl SessionTable {
                     .map_or(0, |known| self.hasher.hash_one(&*known.session.client))
             },
         );
-        match place {
+        let stored = Stored {
+            session,
+            layout,
+            stamp,
+            lifetime: Lifetime::default(),
+        };
+        let slot = match place {
             Entry::Occupied(slot) => {
                 if let Some(known) = self.slots.get_mut(*slot.get()) {
-                    *known = Stored {
-                        session,
-                        layout,
-                        stamp,
-                        lifetime: Lifetime::default(),
-                    };
+                    *known = stored;
                 }
+                *slot.get()
             }
             Entry::Vacant(place) => {
                 if let Some(ordered) = self.ordered.get_mut() {
-                    ordered.insert(session.client.clone());
+                    ordered.insert(stored.session.client.clone());
                 }
-                place.insert(self.slots.insert(Stored {
-                    session,
-                    layout,
-                    stamp,
-                    lifetime: Lifetime::default(),
-                }));
                 self.len += 1;
+                *place.insert(self.slots.insert(stored)).get()
             }
-        }
+        };
+        self.forget_copy(slot);
     }
 
     pub(super) fn remove(&mut self, client: &str) -> Option<Stored> {
@@ -208,6 +243,7 @@ impl SessionTable {
         {
             index.remove(&key);
         }
+        self.forget_copy(slot);
         self.slots.remove(slot)
     }
 
@@ -235,7 +271,7 @@ impl SessionTable {
         &'a self,
         user: &str,
         after: Option<&str>,
-    ) -> impl Iterator<Item = &'a Session> + use<'a> {
+    ) -> impl Iterator<Item = &'a StoredSession> + use<'a> {
         let user: Arc<str> = user.into();
         // No session has an empty client id.
         let start = (
@@ -265,7 +301,7 @@ impl SessionTable {
     pub(crate) fn after<'a>(
         &'a self,
         after: Option<&str>,
-    ) -> impl Iterator<Item = &'a Session> + use<'a> {
+    ) -> impl Iterator<Item = &'a StoredSession> + use<'a> {
         let ordered = self.ordered.get_or_init(|| {
             self.unordered()
                 .map(|session| session.client.clone())
@@ -299,22 +335,24 @@ impl SessionTable {
     }
 
     /// All sessions in client id order.
-    pub(crate) fn in_order(&self) -> Vec<&Session> {
-        let mut sessions: Vec<&Session> = self.unordered().collect();
+    pub(crate) fn in_order(&self) -> Vec<&StoredSession> {
+        let mut sessions: Vec<&StoredSession> = self.unordered().collect();
         sessions.sort_unstable_by(|one, other| one.client.cmp(&other.client));
         sessions
     }
 
     /// All sessions in arbitrary order, which must not affect the replicated state.
-    pub(crate) fn unordered(&self) -> impl Iterator<Item = &Session> {
+    pub(crate) fn unordered(&self) -> impl Iterator<Item = &StoredSession> {
         self.slots.iter_from(0).map(|(_, stored)| &stored.session)
     }
 
     /// Visits all sessions in arbitrary order, which must not affect the replicated state.
-    pub(super) fn for_each_mut(&mut self, mut visit: impl FnMut(&mut Session)) {
-        self.slots
-            .values_mut()
-            .for_each(|stored| visit(&mut stored.session));
+    pub(super) fn for_each_mut(&mut self, mut visit: impl FnMut(&mut StoredSession)) {
+        self.copies.take();
+        for Stored { session, .. } in self.slots.values_mut() {
+            visit(session);
+            session.queue.free_if_unused();
+        }
     }
 }
 
@@ -324,7 +362,7 @@ mod tests {
     use crate::mqtt::ProtocolVersion;
     use crate::signal::{ConnectionFacts, TlsNames};
 
-    fn session(number: usize) -> Session {
+    fn session(number: usize) -> StoredSession {
         let client = ByteString::from(format!("client-{number}"));
         let facts = Arc::new(ConnectionFacts {
             client_id: client,
@@ -338,7 +376,13 @@ mod tests {
             tls: TlsNames::default(),
             connected_at_ms: 0,
         });
-        Session::offline(facts, 1, Default::default())
+        StoredSession::offline(facts, 1, Default::default())
+    }
+
+    /// With one more byte, a chunk of slots is in a size class that is a quarter larger.
+    #[test]
+    fn a_slot_has_at_most_256_bytes() {
+        assert!(size_of::<Option<Stored>>() <= 256);
     }
 
     #[test]

@@ -13,7 +13,8 @@ impl Stored {
             dirty.mark(RecordKey::Window(session.client.clone()));
         }
         let before_ms = session.queue.next_expiry_ms();
-        session.queue.shield(session.window());
+        let shielded = session.window();
+        session.queue.shield(shielded);
         due.change(before_ms, session.queue.next_expiry_ms(), || {
             DueKey::Queue(QueueOwner::Session(session.client.clone()))
         });

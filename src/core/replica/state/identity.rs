@@ -21,7 +21,7 @@ impl State {
         client: &ByteString,
         is_meant: impl FnOnce(ConnectionRef) -> bool,
     ) -> Option<Identity> {
-        self.session(client)?
+        self.stored_session(client)?
             .connection
             .filter(|it| is_meant(*it))?;
         self.identity(Subject::Connection(client.clone()))

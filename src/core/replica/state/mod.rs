@@ -4,12 +4,14 @@
 mod channels;
 mod digest;
 mod disk;
+mod footprint;
 mod identity;
 mod overflow;
 pub(super) mod presence;
 mod queues;
 pub(super) mod received;
 mod records;
+mod released;
 pub(super) mod repair;
 mod retained;
 pub(super) mod search;
@@ -18,6 +20,8 @@ mod write;
 
 #[cfg(test)]
 mod changes_test;
+#[cfg(test)]
+mod footprint_test;
 #[cfg(test)]
 mod layout_test;
 #[cfg(test)]
@@ -52,8 +56,8 @@ use crate::replica::retained::RetainedStore;
 use crate::replica::retained::cursor::{RetainedCursor, RetainedRange};
 use crate::replica::rules::Rules;
 use crate::replica::sessions::{
-    Checkpoint, ConsumerCommand, ConsumerState, Declaration, Session, SessionFormat, Sessions,
-    client_id, keep_expired_change, live_client_id, name_of,
+    Checkpoint, ConsumerCommand, ConsumerState, Declaration, SessionFormat, Sessions,
+    StoredSession, client_id, keep_expired_change, live_client_id, name_of,
 };
 use crate::replica::time::shifted_event;
 
@@ -206,26 +210,30 @@ impl State {
     }
 
     /// The session of a client.
-    pub fn session(&self, client: &str) -> Option<&Session> {
+    #[doc(hidden)]
+    pub fn stored_session(&self, client: &str) -> Option<&StoredSession> {
         self.sessions.get(client)
     }
 
     /// All sessions in client id order. This sorts them, so avoid it on hot paths.
-    pub fn sessions(&self) -> Box<dyn Iterator<Item = &Session> + '_> {
+    #[doc(hidden)]
+    pub fn stored_sessions(&self) -> Box<dyn Iterator<Item = &StoredSession> + '_> {
         Box::new(self.sessions.table.in_order().into_iter())
     }
 
     /// The sessions whose client ids follow `after`, in order. The first call builds an index, and
     /// later ones cost one search.
-    pub fn sessions_after<'a>(
+    #[doc(hidden)]
+    pub fn stored_sessions_after<'a>(
         &'a self,
         after: Option<&str>,
-    ) -> impl Iterator<Item = &'a Session> + use<'a> {
+    ) -> impl Iterator<Item = &'a StoredSession> + use<'a> {
         self.sessions.table.after(after)
     }
 
     /// All sessions in arbitrary order, for counting.
-    pub fn sessions_to_count(&self) -> impl Iterator<Item = &Session> {
+    #[doc(hidden)]
+    pub fn stored_sessions_to_count(&self) -> impl Iterator<Item = &StoredSession> {
         self.sessions.table.unordered()
     }
 
@@ -274,7 +282,8 @@ impl State {
     }
 
     /// The sessions of this shard that belong to parts of the broker.
-    pub fn internal_sessions(&self) -> impl Iterator<Item = &Session> {
+    #[doc(hidden)]
+    pub fn stored_internal_sessions(&self) -> impl Iterator<Item = &StoredSession> {
         let live = self
             .head
             .nodes
@@ -603,7 +612,7 @@ impl State {
     /// Client connection counts in this shard, with one pair per node incarnation.
     pub fn connections_by_node(&self) -> Vec<(NodeId, u64)> {
         let live: Vec<_> = self
-            .internal_sessions()
+            .stored_internal_sessions()
             .filter_map(|session| session.connection)
             .collect();
         let own = |of: &(NodeId, Incarnation)| {
@@ -641,7 +650,7 @@ pub(super) fn queue_mut<'a>(
     owner: &QueueOwner,
 ) -> Option<&'a mut Queue> {
     match owner {
-        QueueOwner::Session(client) => sessions.get_mut(client).map(|session| &mut session.queue),
+        QueueOwner::Session(client) => sessions.get_mut(client).map(|session| &mut *session.queue),
         QueueOwner::Group(group) => groups.get_mut(group).map(|group| &mut group.queue),
     }
 }
@@ -654,7 +663,7 @@ fn all_queues<'a>(
     let sessions = sessions
         .table
         .unordered()
-        .map(|session| (QueueOwner::Session(session.client.clone()), &session.queue));
+        .map(|session| (QueueOwner::Session(session.client.clone()), &*session.queue));
     sessions.chain(
         groups
             .by_id

@@ -13,7 +13,7 @@ use crate::replica::queues::{
 };
 use crate::replica::records::QueueOwner;
 use crate::replica::retained::UnconfirmedValue;
-use crate::replica::sessions::Session;
+use crate::replica::sessions::StoredSession;
 use crate::tenant::Usage;
 
 impl State {
@@ -44,6 +44,34 @@ impl State {
             .saturating_add(held)
             .saturating_add(self.exempt_entries(owner));
         queue.free_capacity(&QueueHead { limit, ..*head })
+    }
+
+    /// The number of entries in a session's queue, or `None` if the queue is full, so that a
+    /// published message does not make it longer.
+    #[doc(hidden)]
+    pub fn growing_len(&self, client: &str) -> Option<usize> {
+        let Some(session) = self.sessions.get(client) else {
+            return Some(0);
+        };
+        let bounds = self
+            .sessions
+            .bounds_for(client, self.with_overflow(self.queues.bounds(), false));
+        let is_full = session.queue.is_full(&session.queue_head, bounds)
+            && self.is_full_for(&QueueOwner::Session(session.client.clone()), 0, bounds);
+        (!is_full).then_some(session.queue.entries.len())
+    }
+
+    /// Like `growing_len`, for a shared subscription.
+    #[doc(hidden)]
+    pub fn group_growing_len(&self, group: &GroupId) -> Option<usize> {
+        let bounds = self
+            .groups
+            .bounds_for(group, self.with_overflow(self.queues.bounds(), false));
+        let len = self
+            .groups
+            .get(group)
+            .map_or(0, |it| it.queue.entries.len());
+        (!self.is_full_for(&QueueOwner::Group(group.clone()), 0, bounds)).then_some(len)
     }
 
     /// The part of a shared queue that does not count towards its limits.
@@ -103,7 +131,8 @@ impl State {
         let bounds = self
             .sessions
             .bounds_for(client, self.with_overflow(self.queues.bounds(), false));
-        let discards = |session: &Session| bounds.may_discard && session.queue_head.discard_oldest;
+        let discards =
+            |session: &StoredSession| bounds.may_discard && session.queue_head.discard_oldest;
         session.is_some_and(|session| {
             let owner = QueueOwner::Session(session.client.clone());
             !discards(session) && self.is_full_for(&owner, message.size_bytes(), bounds)
@@ -231,13 +260,17 @@ impl State {
         let Some(session) = self.sessions.get(client) else {
             return QueueRead::default();
         };
-        QueueRead::of(
+        let read = QueueRead::of(
             &session.queue,
             (after, max),
             self.to_local_ms(),
             self.disk.as_ref(),
             || QueueOwner::Session(session.client.clone()),
-        )
+        );
+        QueueRead {
+            queue: session.queue.number(),
+            ..read
+        }
     }
 
     /// A read of the small entries on disk that follow `after` in a session's queue, if the queue
@@ -247,7 +280,7 @@ impl State {
         let session = self
             .sessions
             .get(client)
-            .filter(|session| session.queue.id.number() == queue)?;
+            .filter(|session| session.queue.number() == queue)?;
         Fetch::ahead(
             &session.queue,
             after,

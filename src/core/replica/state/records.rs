@@ -22,7 +22,7 @@ use crate::replica::records::{
     encode_referring, encode_versioned, split_prefix, with_prefix,
 };
 use crate::replica::sessions::{
-    Layout, Lifetime, Session, SessionFormat, Stored, SubscriptionRecord, decode_session,
+    Layout, Lifetime, SessionFormat, Stored, StoredSession, SubscriptionRecord, decode_session,
 };
 use crate::signal::Lifecycle;
 
@@ -281,7 +281,7 @@ impl State {
                         "its session's record already holds the subscriptions",
                     ));
                 }
-                session.subscriptions.insert(filter, kept);
+                session.subscriptions.insert(kept);
             }
             RecordKey::Received(client, packet_id) => {
                 decode::<()>(key, value)?;
@@ -290,7 +290,10 @@ impl State {
             RecordKey::Entry(QueueOwner::Session(client), seq) => {
                 check_order(&self.owner(key, &client)?.queue, key, seq)?;
                 let slot = self.load_slot(key, value, seq)?;
-                self.owner(key, &client)?.queue.append(slot);
+                let queue = &mut self.owner(key, &client)?.queue;
+                // `finish_load` builds the index of the entries that may expire.
+                queue.shielded = u32::MAX;
+                queue.append(slot);
             }
             RecordKey::Assigned(client, seq) => {
                 self.owner(key, &client)?;
@@ -474,13 +477,18 @@ impl State {
         self.queues
             .finish_load(all_queues(&self.sessions, &self.groups), &mut self.due);
         self.retained.finish_load(&mut self.due);
+        self.groups.finish_load();
         self.waits.finish_load(&mut self.due);
         if let Err(error) = self.update_channels().finish_load() {
             self.fail(error);
         }
     }
 
-    fn owner(&mut self, key: &[u8], client: &ByteString) -> Result<&mut Session, RecordError> {
+    fn owner(
+        &mut self,
+        key: &[u8],
+        client: &ByteString,
+    ) -> Result<&mut StoredSession, RecordError> {
         Ok(&mut self.stored_owner(key, client)?.session)
     }
 
@@ -496,7 +504,11 @@ impl State {
     }
 
     /// A session, if its layout has a certain record.
-    fn session_with(&self, client: &str, has_record: impl Fn(Layout) -> bool) -> Option<&Session> {
+    fn session_with(
+        &self,
+        client: &str,
+        has_record: impl Fn(Layout) -> bool,
+    ) -> Option<&StoredSession> {
         self.sessions
             .table
             .stored(client)

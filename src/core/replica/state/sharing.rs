@@ -253,7 +253,7 @@ impl State {
             .sessions
             .table
             .unordered()
-            .map(|session| &session.queue);
+            .map(|session| &*session.queue);
         sessions
             .chain(self.groups.by_id.values().map(|group| &group.queue))
             .flat_map(|queue| &queue.entries)

@@ -189,7 +189,7 @@ impl State {
                     let Some(session) = self.sessions.get_mut(client) else {
                         continue;
                     };
-                    (&mut session.queue, session.connection.is_some())
+                    (&mut *session.queue, session.connection.is_some())
                 }
                 QueueOwner::Group(group) => {
                     let Some(group) = self.groups.get_mut(group) else {

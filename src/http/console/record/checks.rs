@@ -174,7 +174,7 @@ impl QueueScan {
             });
             groups.for_each(|(id, _)| self.full.add(&id.full()));
         }
-        let mut sessions = state.sessions_after(self.after.as_deref());
+        let mut sessions = state.stored_sessions_after(self.after.as_deref());
         let mut last = None;
         for session in sessions.by_ref().take(SESSIONS_PER_LOCK) {
             last = Some(&session.client);

@@ -44,7 +44,7 @@ impl Store {
             (
                 state.session_position(client, &filter).cloned(),
                 state
-                    .session(client)
+                    .stored_session(client)
                     .is_some_and(|session| session.is_persistent()),
             )
         })?;

@@ -30,7 +30,7 @@ pub(super) fn forbidden_filters(
     }
     let forbidden = |state: &State| {
         Some(withdrawn::forbidden(
-            state.session(identity.client())?,
+            state.stored_session(identity.client())?,
             principal,
         ))
     };

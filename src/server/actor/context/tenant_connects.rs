@@ -61,7 +61,7 @@ fn has_room(
         return false;
     };
     let is_connected = |state: &State, key: &ByteString| {
-        state.session(key).is_some_and(|session| {
+        state.stored_session(key).is_some_and(|session| {
             session.connection.is_some() && session.mount_point() == Some(prefix)
         })
     };

@@ -109,7 +109,7 @@ impl ServerContext {
 
     fn has_returned(&self, facts: &ConnectionFacts) -> bool {
         let client = &facts.client_id;
-        let connection = |state: &State| state.session(client)?.connection;
+        let connection = |state: &State| state.stored_session(client)?.connection;
         self.cluster()
             .and_then(|it| it.read(self.shard_of(client), connection)?)
             .is_some()

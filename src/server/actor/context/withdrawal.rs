@@ -13,7 +13,7 @@ use crate::actor::auth::authorizer::{self, Question, Selector, ServiceAnswer, Wi
 use crate::actor::auth::remote_logins::{RemoteLogin, will_key};
 use crate::actor::auth::will_login::{WillLogin, own_id, own_topic};
 use crate::mqtt::Message;
-use crate::replica::session::Session;
+use crate::replica::session::StoredSession;
 use crate::replica::{ConnectionRef, Extension, Identity, ShardId, State, Subject};
 use crate::session::mount::split_key;
 use crate::signal::ConnectionFacts;
@@ -147,7 +147,7 @@ impl ServerContext {
             return Vec::new();
         };
         let read = |state: &State| -> Vec<DelayedWill> {
-            let select = |session: &Session| {
+            let select = |session: &StoredSession| {
                 let facts = &session.facts;
                 let will = session.will.as_ref().filter(|_| {
                     session.connection.is_none()
@@ -166,7 +166,11 @@ impl ServerContext {
             // With tenants, a plain client id can stand for many sessions.
             let is_key = |id: &&str| !self.has_tenants() || split_key(id).0.is_some();
             if let Some(key) = selector.client_id.as_deref().filter(is_key) {
-                return state.session(key).and_then(select).into_iter().collect();
+                return state
+                    .stored_session(key)
+                    .and_then(select)
+                    .into_iter()
+                    .collect();
             }
             match &selector.user_name {
                 Some(user) => state

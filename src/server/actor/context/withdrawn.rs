@@ -8,7 +8,7 @@ use crate::actor::findings::{Incident, Kind};
 use crate::actor::mailbox::clock;
 use crate::auth::Principal;
 use crate::mqtt::SubscriptionFilter;
-use crate::replica::session::Session;
+use crate::replica::session::StoredSession;
 use crate::session::kubemq;
 use crate::signal::ConnectionFacts;
 use crate::telemetry::RateLimited;
@@ -20,7 +20,7 @@ const LOGGED_FILTERS_MAX: usize = 20;
 
 static WITHDRAWN: RateLimited = RateLimited::new(Duration::from_secs(5));
 
-pub fn forbidden(session: &Session, principal: &Principal) -> Vec<SubscriptionFilter> {
+pub fn forbidden(session: &StoredSession, principal: &Principal) -> Vec<SubscriptionFilter> {
     let records = session
         .subscriptions
         .values()

@@ -270,7 +270,7 @@ pub(super) fn stored(node: &ServerContext, receiver: &Watched) -> Option<QueueRe
     // The position must not advance when the shard discards or expires entries. Those that may be
     // in flight are protected from both.
     let read = |state: &State| match receiver {
-        Watched::Client(route) => state.session(&route.client).map(|session| {
+        Watched::Client(route) => state.stored_session(&route.client).map(|session| {
             let queue = &session.queue;
             let head = &session.queue_head;
             let window = session.window();
@@ -322,7 +322,7 @@ pub(super) fn last_entry_ms(node: &ServerContext, receiver: &Watched) -> u64 {
 pub(super) fn discards_beyond(node: &ServerContext, receiver: &Watched) -> Option<u32> {
     let head = |state: &State| {
         let head = match receiver {
-            Watched::Client(route) => &state.session(&route.client)?.queue_head,
+            Watched::Client(route) => &state.stored_session(&route.client)?.queue_head,
             Watched::Group(group, _) => &state.group(group)?.queue_head,
         };
         (!state.may_exceed_limit(&receiver.owner())).then_some((head.limit, head.discard_oldest))

@@ -47,7 +47,7 @@ fn is_denied(
     }
     let facts = || {
         node.cluster()?.read(ShardId(found.route.shard), |state| {
-            Some(state.session(client)?.facts.clone())
+            Some(state.stored_session(client)?.facts.clone())
         })?
     };
     facts().is_some_and(|facts| acls.denies(&facts, &message.topic))
@@ -79,7 +79,7 @@ impl<'a> Readers<'a> {
         if consumer::is_internal(client) {
             return true;
         }
-        let read = |state: &State| Some(Arc::clone(&state.session(client)?.facts));
+        let read = |state: &State| Some(Arc::clone(&state.stored_session(client)?.facts));
         let facts = self.facts.entry(client.clone());
         let facts =
             facts.or_insert_with(|| node.cluster()?.read(ShardId(member.route.shard), read)?);

@@ -30,8 +30,9 @@ pub(crate) fn own_topic<'a>(node: &ServerContext, message: &'a Message) -> &'a s
     let (prefix, own) = split_prefix(&message.topic);
     // With shared client ids, only the session has the prefix.
     let has_prefix = |client: &ByteString| {
-        let read =
-            |state: &State| state.session(client).and_then(|it| it.mount_point()) == Some(prefix);
+        let read = |state: &State| {
+            state.stored_session(client).and_then(|it| it.mount_point()) == Some(prefix)
+        };
         node.cluster()
             .and_then(|it| it.read(node.shard_of(client), read))
             == Some(true)

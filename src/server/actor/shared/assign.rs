@@ -36,7 +36,7 @@ impl SharedSubscription {
     pub(super) fn is_busy(&self, key: MemberKey, member: &Member) -> bool {
         let client = &member.route.client;
         let queue = |state: &State| {
-            let session = state.session(client)?;
+            let session = state.stored_session(client)?;
             Some((
                 session.queue.entries.len(),
                 session.queue_head.limit as usize,

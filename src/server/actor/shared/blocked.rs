@@ -86,7 +86,14 @@ impl SharedSubscription {
 
     /// Whether the member must be asked before it is assigned a QoS 2 entry.
     pub(super) fn needs_probe(&self, key: MemberKey, member: &Member) -> bool {
-        let count = |state: &State| Some(state.session(&member.route.client)?.subscriptions.len());
+        let count = |state: &State| {
+            Some(
+                state
+                    .stored_session(&member.route.client)?
+                    .subscriptions
+                    .len(),
+            )
+        };
         let subscriptions = || {
             self.node
                 .cluster()?

@@ -7,7 +7,7 @@ use crate::cluster::Cluster;
 use crate::mqtt::QoS;
 use crate::mqtt::packet::{RetainHandling, SubscriptionOptions};
 use crate::queue::dispatch::MemberKey;
-use crate::replica::session::Session;
+use crate::replica::session::StoredSession;
 use crate::replica::{ConnectionRef, ShardId, State};
 use crate::routing::{ConnectedMembers, Member};
 
@@ -140,7 +140,11 @@ impl SharedSubscription {
 
 /// A member's window, according to its session. The member refuses further entries.
 fn window(node: &ServerContext, member: &Member) -> u32 {
-    let window = |state: &State| state.session(&member.route.client).map(Session::window);
+    let window = |state: &State| {
+        state
+            .stored_session(&member.route.client)
+            .map(StoredSession::window)
+    };
     let read = node
         .cluster()
         .and_then(|cluster| cluster.read(ShardId(member.route.shard), window))

@@ -2,7 +2,7 @@
 
 use crate::replica::State;
 use crate::replica::command::QueueStep;
-use crate::replica::session::{Queue, QueueHead, Session};
+use crate::replica::session::{Queue, QueueHead, StoredSession};
 
 /// Short, because a change of leader gives the waiting messages to another member.
 pub(crate) const GROUP_MS: u64 = 20;
@@ -31,7 +31,7 @@ pub(crate) enum MayWait {
 /// Whether a client's steps may wait. `window` is that of its connection.
 pub(crate) fn of_session(
     state: &State,
-    session: &Session,
+    session: &StoredSession,
     window: u16,
     steps: &[(u64, QueueStep)],
 ) -> Option<MayWait> {

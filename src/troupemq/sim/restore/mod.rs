@@ -237,7 +237,7 @@ impl World {
 /// The messages in the workload's queues, which nothing consumes.
 pub fn queued_count(state: &State) -> usize {
     let sessions = state
-        .sessions()
+        .stored_sessions()
         .filter(|session| owns(&session.client))
         .map(|session| session.queue.entries.len());
     let groups = state

@@ -13,7 +13,7 @@ use bytestring::ByteString;
 use crate::actor::auth::authorizer::{Question, ServiceAnswer};
 use crate::actor::client::Client;
 use crate::mqtt::{SubscriptionFilter, topic_filter};
-use crate::replica::session::Session;
+use crate::replica::session::StoredSession;
 use crate::routing::matching_filters;
 use crate::session::Subscription;
 use crate::session::authorization::Decision;
@@ -192,7 +192,7 @@ impl Client {
 
     /// Keeps the grants in proportion to the session's subscriptions.
     pub(super) fn prune_grants(&mut self) {
-        let filters = |session: &Session| {
+        let filters = |session: &StoredSession| {
             session
                 .subscriptions
                 .keys()

@@ -25,7 +25,7 @@ use crate::actor::client::{Client, reauthorize};
 use crate::actor::findings::Kind;
 use crate::auth::{Principal, Refusal};
 use crate::mqtt::{Delivery, QoS, ReasonCode, Source, SubscriptionFilter, topic_filter};
-use crate::replica::session::Session;
+use crate::replica::session::StoredSession;
 use crate::session::authorization::Decision;
 use crate::session::{Registration, kubemq};
 
@@ -165,7 +165,7 @@ impl Reviewer {
     }
 }
 
-fn subscriptions_of(session: &Session) -> Vec<(SubscriptionFilter, QoS)> {
+fn subscriptions_of(session: &StoredSession) -> Vec<(SubscriptionFilter, QoS)> {
     let records = session
         .subscriptions
         .values()
@@ -189,7 +189,7 @@ impl Client {
             return;
         };
         let prefix = self.principal.mount_point().map(|it| it.prefix());
-        let resumed = |session: &Session| {
+        let resumed = |session: &StoredSession| {
             (!registration.clean_start && session.mount_point() == prefix)
                 .then(|| subscriptions_of(session))
         };
@@ -515,7 +515,7 @@ impl Client {
     /// Reads the client's session in the local replica.
     pub(in crate::actor::client) fn read_session<T>(
         &self,
-        read: impl FnOnce(&Session) -> T,
+        read: impl FnOnce(&StoredSession) -> T,
     ) -> Option<T> {
         let node = self.local.node();
         let key = self
@@ -523,8 +523,9 @@ impl Client {
             .as_ref()
             .map(|identity| identity.client().clone())
             .or_else(|| self.subject_key())?;
-        node.cluster()?
-            .read(node.shard_of(&key), |state| state.session(&key).map(read))?
+        node.cluster()?.read(node.shard_of(&key), |state| {
+            state.stored_session(&key).map(read)
+        })?
     }
 }
 

@@ -295,7 +295,7 @@ impl FormerEdgeClient {
         let cluster = node.cluster().filter(|_| node.is_sparkplug_aware)?;
         let edge_connection = |client: &ByteString| {
             let read = |state: &State| {
-                let will = state.session(client)?.will.as_ref()?;
+                let will = state.stored_session(client)?.will.as_ref()?;
                 state.connection_identity(client, |_| will.message.topic == death)
             };
             cluster.read(node.shard_of(client), read).flatten()

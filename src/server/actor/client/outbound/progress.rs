@@ -173,7 +173,7 @@ impl Client {
         let delay = |state: &State| {
             ack_delay::of_session(
                 state,
-                state.session(identity.client())?,
+                state.stored_session(identity.client())?,
                 self.outbound.window,
                 &steps,
             )

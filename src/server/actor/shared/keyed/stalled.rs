@@ -297,7 +297,16 @@ impl SharedSubscription {
 
     fn oldest_of_session(&self, key: MemberKey) -> Option<Oldest> {
         let route = &self.holder(key)?.route;
-        let read = |state: &State| Some(state.session(&route.client)?.queue.entries.front()?.seq());
+        let read = |state: &State| {
+            Some(
+                state
+                    .stored_session(&route.client)?
+                    .queue
+                    .entries
+                    .front()?
+                    .seq(),
+            )
+        };
         self.node
             .cluster()?
             .read(ShardId(route.shard), read)?

@@ -59,7 +59,9 @@ impl Queue {
             }
             (Certificate::NodeBirth, true) => {
                 let next_seq = self.read_own(|state, client| {
-                    state.session(client).map_or(0, |it| it.queue_head.next_seq)
+                    state
+                        .stored_session(client)
+                        .map_or(0, |it| it.queue_head.next_seq)
                 });
                 self.first_birth();
                 self.births

@@ -37,7 +37,7 @@ impl Queue {
             return;
         };
         let read = |state: &State| {
-            let session = state.session(grant.client())?;
+            let session = state.stored_session(grant.client())?;
             let unsent = session
                 .queue
                 .entries
@@ -120,7 +120,7 @@ impl Queue {
         }
         let read = |state: &State| {
             let session = state
-                .session(grant.client())
+                .stored_session(grant.client())
                 .filter(|session| session.connection == Some(grant.connection))?;
             let all = &session.subscriptions;
             wildcards.get_or_insert_with(|| {

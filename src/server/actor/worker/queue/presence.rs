@@ -38,7 +38,7 @@ impl Queue {
             let read = |state: &State| {
                 options_of(
                     state
-                        .session(grant.client())
+                        .stored_session(grant.client())
                         .filter(|session| session.connection == Some(grant.connection))?,
                     filter,
                 )

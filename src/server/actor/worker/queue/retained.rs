@@ -18,7 +18,7 @@ use crate::actor::worker::retained::{Page, RetainedFeed, Wanted, store};
 use crate::mqtt::{Delivery, Message, QoS, ReasonCode, SubscriptionFilter};
 use crate::queue::Pop;
 use crate::replica::State;
-use crate::replica::session::{QueueEntry, Session};
+use crate::replica::session::{QueueEntry, StoredSession};
 
 /// No page is added to a replicated queue that holds more retained messages than this, which
 /// earlier connections may have left.
@@ -68,7 +68,10 @@ pub(super) enum EntryStep {
 }
 
 /// The QoS and identifier of a session's subscription, if it still has it.
-pub(super) fn options_of(session: &Session, filter: &ByteString) -> Option<(QoS, Option<u32>)> {
+pub(super) fn options_of(
+    session: &StoredSession,
+    filter: &ByteString,
+) -> Option<(QoS, Option<u32>)> {
     let record = session.subscriptions.get(&SubscriptionFilter {
         share: None,
         filter: filter.clone(),
@@ -80,7 +83,7 @@ impl Queue {
     /// Continues the scans that the session's earlier connections left incomplete.
     pub(super) fn resume_retained(&self, grant: &Grant) {
         let read = |state: &State| {
-            let session = state.session(grant.client())?;
+            let session = state.stored_session(grant.client())?;
             let cursors = state
                 .retained_cursors(grant.client())
                 .filter_map(|(filter, cursor)| {
@@ -273,7 +276,7 @@ impl Queue {
         while let Some(filter) = feed.due().cloned() {
             let read = |state: &State| {
                 let session = state
-                    .session(grant.client())
+                    .stored_session(grant.client())
                     .filter(|session| session.connection == Some(grant.connection))?;
                 (session.queue.retained_count <= STORED_RETAINED_MAX)
                     .then(|| options_of(session, &filter))
@@ -324,7 +327,7 @@ impl Queue {
         };
         let owner = |state: &State| {
             state
-                .session(grant.client())
+                .stored_session(grant.client())
                 .and_then(|session| session.connection)
         };
         if cluster
