@@ -97,6 +97,7 @@ pub fn start(
         settings,
         metrics,
         node.resources().budget_share(BUDGET_PARTS),
+        Arc::clone(&node.memory().buffers),
     ));
     let feed = feed::run(
         context.client().clone(),

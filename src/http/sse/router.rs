@@ -17,6 +17,7 @@ use troupemq_core::routing::Table;
 use troupemq_core::token_bucket::TokenBucket;
 use troupemq_mqtt::packet::{RetainHandling, SubscriptionOptions};
 use troupemq_mqtt::{Message, QoS, SubscriptionFilter};
+use troupemq_server::actor::mailbox::buffer_room::BufferRoom;
 use troupemq_telemetry::{RateLimited, warn_limited};
 
 use super::cache::Cache;
@@ -58,6 +59,7 @@ pub(super) struct Router {
     event_bytes: Arc<AtomicUsize>,
     /// Above this size outside the cache, a queue takes only one message at a time.
     queued_bytes_max: usize,
+    room: Arc<BufferRoom>,
 }
 
 struct State {
@@ -113,6 +115,7 @@ impl Router {
         settings: &SseSettings,
         metrics: SseMetrics,
         queued_bytes_max: usize,
+        room: Arc<BufferRoom>,
     ) -> Self {
         let state = State {
             filters: HashMap::new(),
@@ -140,6 +143,7 @@ impl Router {
             streams_per_filter_max: settings.streams_per_filter_max,
             event_bytes: Arc::default(),
             queued_bytes_max,
+            room,
         };
         for (filter, qos) in &settings.subscriptions {
             let mut state = router.state.lock();
@@ -292,13 +296,13 @@ impl Router {
                 .event_bytes
                 .load(Ordering::Relaxed)
                 .saturating_sub(state.cache.bytes());
-            let limits = if queued_bytes > self.queued_bytes_max {
+            let limits = if queued_bytes > self.room.fit(self.queued_bytes_max) {
                 StreamLimits {
                     len: 1,
                     ..self.limits
                 }
             } else {
-                self.limits
+                self.limits.with_displaced(&self.room, &event)
             };
             for (filter, queue) in queues() {
                 let Err(dropped) = queue.push(&event, limits) else {

@@ -35,6 +35,7 @@ const LINGER_BYTES_MAX: u64 = 1024 * 1024;
 const HALF_CLOSE_GRACE: Duration = Duration::from_millis(250);
 
 static NO_FILES: RateLimited = RateLimited::new(Duration::from_secs(5));
+static NO_MEMORY: RateLimited = RateLimited::new(Duration::from_secs(5));
 static HANDSHAKE: RateLimited = RateLimited::new(Duration::from_secs(5));
 
 pub(super) async fn accept(service: Arc<Service>, socket: TcpListener, files: FileBudget) {
@@ -50,6 +51,13 @@ pub(super) async fn accept(service: Arc<Service>, socket: TcpListener, files: Fi
                 warn_limited!(
                     NO_FILES,
                     "closing new SSE connections: the open file limit is reached; raise the hard limit (`ulimit -Hn`)"
+                );
+            } else if !service.node.memory_room().admit_socket() {
+                let refused = &service.router.metrics.refused;
+                refused.with_label_values(&["limit"]).inc();
+                warn_limited!(
+                    NO_MEMORY,
+                    "closing new SSE connections: the memory is full; add nodes, or give them more memory"
                 );
             } else {
                 tokio::spawn(serve(Arc::clone(&service), stream, peer));
@@ -80,7 +88,8 @@ async fn handshake(
     stream: TcpStream,
     peer: SocketAddr,
 ) -> io::Result<(Socket, Peer)> {
-    let stream = PrefixedStream::new(Bytes::new(), stream);
+    let mut stream = PrefixedStream::new(Bytes::new(), stream);
+    stream.limit_buffers(&service.node.memory().buffers);
     let Some(tls) = &service.tls else {
         return Ok((
             Socket::Plain(stream),

@@ -215,6 +215,10 @@ impl<'a> Stream<'a> {
         }
     }
 
+    fn chunk_bytes(&self) -> usize {
+        CHUNK_BYTES.min(self.service.node.memory().buffers.send_bytes())
+    }
+
     fn comment_due_ms(&self) -> Option<u64> {
         Some(self.service.settings.keep_alive_ms)
             .filter(|period_ms| *period_ms > 0)
@@ -246,7 +250,7 @@ impl<'a> Stream<'a> {
             };
             self.encoder.push(&mut output, &event, is_replay, wall_ms);
             router.metrics.sent.inc();
-            if output.len() >= CHUNK_BYTES {
+            if output.len() >= self.chunk_bytes() {
                 self.write(std::mem::take(&mut output)).await?;
             }
         }
@@ -258,6 +262,7 @@ impl<'a> Stream<'a> {
     fn collect(&mut self, pipeline: &mut Pipeline<'_>, recent: &mut Recent) -> Output {
         let now = clock::now();
         let mut output = Output::default();
+        let chunk_bytes = self.chunk_bytes();
         let mut sent = 0;
         recent.expire(now.wall_ms);
         let mut push = |output: &mut Output, event: &Event| {
@@ -266,7 +271,7 @@ impl<'a> Stream<'a> {
         };
         pipeline.flush(now, &mut |event| push(&mut output, event));
         for _ in 0..TURN_MESSAGES {
-            let Some(event) = (output.len() < CHUNK_BYTES)
+            let Some(event) = (output.len() < chunk_bytes)
                 .then(|| self.listener.queue.pop())
                 .flatten()
             else {

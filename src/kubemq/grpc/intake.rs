@@ -13,6 +13,7 @@ use tonic::codegen::{Service, StdError};
 use tonic::server::NamedService;
 use tonic::service::AxumBody;
 use tonic::{Code, Status};
+use troupemq_server::actor::mailbox::buffer_room::BufferRoom;
 
 /// The most calls of a node whose client has not finished sending.
 const CALLS_MAX: usize = 65_536;
@@ -26,6 +27,7 @@ struct Budget {
     calls: AtomicUsize,
     bytes: AtomicUsize,
     bytes_max: usize,
+    room: Arc<BufferRoom>,
 }
 
 /// Follows the messages in the body of one call.
@@ -83,7 +85,7 @@ impl Meter {
             .bytes
             .fetch_add(self.received, Ordering::Relaxed)
             + self.received;
-        if self.received > SMALL_BYTES && total > self.budget.bytes_max {
+        if self.received > SMALL_BYTES && total > self.budget.room.fit(self.budget.bytes_max) {
             return Err(Status::resource_exhausted(
                 "the node has no memory left for partly received messages; try again",
             ));
@@ -109,13 +111,14 @@ pub(super) struct Intake<S> {
 }
 
 impl<S> Intake<S> {
-    pub(super) fn new(service: S, bytes_max: usize) -> Self {
+    pub(super) fn new(service: S, bytes_max: usize, room: Arc<BufferRoom>) -> Self {
         Self {
             service,
             budget: Arc::new(Budget {
                 calls: AtomicUsize::new(0),
                 bytes: AtomicUsize::new(0),
                 bytes_max,
+                room,
             }),
         }
     }
@@ -188,7 +191,7 @@ mod tests {
         ]
         .concat();
         for chunk_bytes in [1, 2, 5, 7, 306, body.len()] {
-            let budget = Intake::new((), 0).budget;
+            let budget = Intake::new((), 0, BufferRoom::new(1 << 20)).budget;
             let mut meter = Meter::new(Arc::clone(&budget));
             body.chunks(chunk_bytes)
                 .for_each(|chunk| meter.take(chunk).unwrap());
@@ -206,7 +209,7 @@ mod tests {
 
     #[test]
     fn a_large_message_beyond_the_budget_is_refused_and_a_small_one_is_not() {
-        let budget = Intake::new((), 100_000).budget;
+        let budget = Intake::new((), 100_000, BufferRoom::new(1 << 20)).budget;
         let large = message(1_000_000);
         let mut meters = [(); 3].map(|()| Meter::new(Arc::clone(&budget)));
         meters[0].take(&large[..90_000]).unwrap();

@@ -12,7 +12,7 @@ use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, StreamExt};
 use parking_lot::RwLock;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpListener;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
@@ -21,8 +21,10 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::service::Routes;
 use tonic::transport::Server;
 use tonic::transport::server::Connected;
+use troupemq_server::actor::context::ServerContext;
 use troupemq_server::listener::availability::ClientPort;
 use troupemq_server::listener::socket::bind_shared;
+use troupemq_server::listener::stream::PrefixedStream;
 use troupemq_server::listener::tls::reload::{PERIOD, Reloader};
 use troupemq_server::service::{ServiceContext, StartError};
 use troupemq_telemetry::{RateLimited, warn_limited};
@@ -44,6 +46,7 @@ const KEEP_ALIVE: Duration = Duration::from_secs(20);
 /// The pause after a failed accept, usually caused by a lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
+static NO_MEMORY: RateLimited = RateLimited::new(Duration::from_secs(10));
 static HANDSHAKE_FAILED: RateLimited = RateLimited::new(Duration::from_secs(10));
 
 /// The other end of a connection.
@@ -98,7 +101,11 @@ pub(crate) fn start(
         .max(2 * message_bytes_max);
     let service = KubemqServer::new(Service::start(context, operations, settings, event_errors))
         .max_decoding_message_size(message_bytes_max);
-    let service = Intake::new(service, partial_bytes_max);
+    let service = Intake::new(
+        service,
+        partial_bytes_max,
+        Arc::clone(&context.node().memory().buffers),
+    );
     let server = Server::builder()
         .max_concurrent_streams(STREAMS_MAX)
         .http2_keepalive_interval(Some(KEEP_ALIVE))
@@ -113,7 +120,15 @@ pub(crate) fn start(
     let node = Arc::clone(context.node());
     context.spawn(async move {
         let slots = Arc::new(Semaphore::new(connections_max));
-        let run = |socket| accept(socket, tls.clone(), Arc::clone(&slots), opened.clone());
+        let run = |socket| {
+            accept(
+                &node,
+                socket,
+                tls.clone(),
+                Arc::clone(&slots),
+                opened.clone(),
+            )
+        };
         let port = ClientPort::default();
         stopping
             .run_until_cancelled(port.serve(&node, listener, run))
@@ -141,6 +156,7 @@ fn bind(address: SocketAddr) -> io::Result<(StdListener, SocketAddr)> {
 }
 
 async fn accept(
+    node: &ServerContext,
     socket: StdListener,
     tls: Option<Arc<Tls>>,
     slots: Arc<Semaphore>,
@@ -155,6 +171,15 @@ async fn accept(
             sleep(ACCEPT_PAUSE).await;
             continue;
         };
+        if !node.memory_room().admit_socket() {
+            warn_limited!(
+                NO_MEMORY,
+                "closing new gRPC connections: the memory is full; add nodes, or give them more memory"
+            );
+            continue;
+        }
+        let mut stream = PrefixedStream::new(Bytes::new(), stream);
+        stream.limit_buffers(&node.memory().buffers);
         let tls = tls.clone();
         let opened = opened.clone();
         tokio::spawn(async move {
@@ -176,12 +201,12 @@ async fn accept(
 }
 
 async fn open(
-    stream: TcpStream,
+    stream: PrefixedStream,
     address: SocketAddr,
     tls: Option<&Tls>,
     slot: OwnedSemaphorePermit,
 ) -> io::Result<Connection> {
-    stream.set_nodelay(true)?;
+    stream.tcp().set_nodelay(true)?;
     let (stream, certificate): (Pin<Box<dyn Socket>>, _) = match tls {
         None => (Box::pin(stream), None),
         Some(tls) => {

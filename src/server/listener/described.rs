@@ -8,6 +8,7 @@ use tokio_rustls::rustls::{ProtocolVersion, ServerConnection};
 use x509_parser::prelude::{AttributeTypeAndValue, FromDer, X509Certificate};
 
 use super::proxy::Header;
+use crate::actor::mailbox::buffer_room::BufferRoom;
 use crate::actor::mailbox::transport::{
     CertificateDetails, ProxyDetails, TlsDetails, Transport, TransportDetails,
 };
@@ -104,6 +105,10 @@ impl Transport for Described {
 
     fn poll_read(&mut self, cx: &mut Context<'_>, buffer: &mut [u8]) -> Poll<io::Result<usize>> {
         self.inner.poll_read(cx, buffer)
+    }
+
+    fn limit_buffers(&mut self, room: &Arc<BufferRoom>) {
+        self.inner.limit_buffers(room);
     }
 
     fn take_heard(&mut self) -> bool {

@@ -1,8 +1,11 @@
 //! The socket of a connection, plain or TLS. It replays the bytes that were read to check for a
 //! PROXY header.
 
+mod socket_limit;
+
 use std::io::{self, IoSlice};
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::{Buf, Bytes};
@@ -12,9 +15,14 @@ use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
 
 use crate::actor::Transport;
+use crate::actor::mailbox::buffer_room::BufferRoom;
+use socket_limit::SocketLimit;
 
 #[doc(hidden)]
 pub use crate::compat::Replay;
+
+/// rustls's default limit on records that wait for the socket.
+const TLS_BUFFER_BYTES: usize = 64 * 1024;
 
 /// A TCP stream that first returns a prefix that was already read from it.
 #[derive(Debug)]
@@ -24,6 +32,7 @@ pub struct PrefixedStream {
     stream: TcpStream,
     /// Bytes arrived since this flag was last taken.
     received: bool,
+    limit: Option<SocketLimit>,
 }
 
 /// A socket that reports activity by its peer.
@@ -36,6 +45,12 @@ pub(super) trait PeerActivity {
     }
     /// See `Transport::send_tcp_ack`.
     fn send_tcp_ack(&self) {}
+    /// See `Transport::limit_buffers`.
+    fn limit_buffers(&mut self, _room: &Arc<BufferRoom>) {}
+    /// See `BufferRoom::send_bytes`.
+    fn send_bytes(&self) -> usize {
+        usize::MAX
+    }
 }
 
 /// Whether the reactor has seen the peer close.
@@ -49,7 +64,20 @@ impl PrefixedStream {
             prefix: (!prefix.is_empty()).then(|| Box::new(prefix)),
             stream,
             received: false,
+            limit: None,
         }
+    }
+
+    /// Keeps the socket's buffers within the node's free memory.
+    #[doc(hidden)]
+    pub fn limit_buffers(&mut self, room: &Arc<BufferRoom>) {
+        self.limit = Some(SocketLimit::new(Arc::clone(room)));
+    }
+
+    fn send_bytes(&self) -> usize {
+        self.limit
+            .as_ref()
+            .map_or(usize::MAX, SocketLimit::send_bytes)
     }
 
     /// The socket, for setting its options.
@@ -76,7 +104,12 @@ impl AsyncRead for PrefixedStream {
         let Some(prefix) = &mut self.prefix else {
             let before = buffer.filled().len();
             let outcome = Pin::new(&mut self.stream).poll_read(cx, buffer);
-            self.received |= buffer.filled().len() > before;
+            let count = buffer.filled().len() - before;
+            self.received |= count > 0;
+            let Self { stream, limit, .. } = &mut *self;
+            if let Some(limit) = limit {
+                limit.on_read(stream, count);
+            }
             return outcome;
         };
         let count = prefix.len().min(buffer.remaining());
@@ -91,11 +124,11 @@ impl AsyncRead for PrefixedStream {
 
 impl AsyncWrite for PrefixedStream {
     fn poll_write(
-        mut self: Pin<&mut Self>,
+        self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write(cx, bytes)
+        self.poll_write_vectored(cx, &[IoSlice::new(bytes)])
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -107,7 +140,11 @@ impl AsyncWrite for PrefixedStream {
         cx: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write_vectored(cx, slices)
+        let Self { stream, limit, .. } = &mut *self;
+        match limit {
+            Some(limit) => limit.poll_write(stream, cx, slices),
+            None => Pin::new(stream).poll_write_vectored(cx, slices),
+        }
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -128,11 +165,29 @@ pub enum Socket {
 
 impl Socket {
     fn tcp(&self) -> &TcpStream {
+        self.stream().tcp()
+    }
+
+    fn stream(&self) -> &PrefixedStream {
         match self {
-            Self::Plain(stream) => stream.tcp(),
-            Self::Tls(stream) => stream.get_ref().0.tcp(),
+            Self::Plain(stream) => stream,
+            Self::Tls(stream) => stream.get_ref().0,
         }
     }
+
+    fn stream_mut(&mut self) -> &mut PrefixedStream {
+        match self {
+            Self::Plain(stream) => stream,
+            Self::Tls(stream) => stream.get_mut().0,
+        }
+    }
+}
+
+/// Applies the socket's allowance to the records that wait for it.
+fn limited(tls: &mut TlsStream<PrefixedStream>) -> Pin<&mut TlsStream<PrefixedStream>> {
+    let (stream, session) = tls.get_mut();
+    session.set_buffer_limit(Some(stream.send_bytes().min(TLS_BUFFER_BYTES)));
+    Pin::new(tls)
 }
 
 impl AsyncRead for Socket {
@@ -150,11 +205,15 @@ impl AsyncRead for Socket {
 
 impl PeerActivity for Socket {
     fn take_heard(&mut self) -> bool {
-        let stream = match self {
-            Self::Plain(stream) => stream,
-            Self::Tls(stream) => stream.get_mut().0,
-        };
-        std::mem::take(&mut stream.received)
+        std::mem::take(&mut self.stream_mut().received)
+    }
+
+    fn limit_buffers(&mut self, room: &Arc<BufferRoom>) {
+        self.stream_mut().limit_buffers(room);
+    }
+
+    fn send_bytes(&self) -> usize {
+        self.stream().send_bytes()
     }
 
     fn is_closed_by_peer(&self) -> bool {
@@ -176,7 +235,7 @@ impl AsyncWrite for Socket {
     ) -> Poll<io::Result<usize>> {
         match &mut *self {
             Self::Plain(stream) => Pin::new(stream).poll_write(cx, bytes),
-            Self::Tls(stream) => Pin::new(stream).poll_write(cx, bytes),
+            Self::Tls(stream) => limited(stream).poll_write(cx, bytes),
         }
     }
 
@@ -191,7 +250,7 @@ impl AsyncWrite for Socket {
     ) -> Poll<io::Result<usize>> {
         match &mut *self {
             Self::Plain(stream) => Pin::new(stream).poll_write_vectored(cx, slices),
-            Self::Tls(stream) => Pin::new(stream).poll_write_vectored(cx, slices),
+            Self::Tls(stream) => limited(stream).poll_write_vectored(cx, slices),
         }
     }
 
@@ -239,6 +298,10 @@ impl Transport for StreamTransport {
 
     fn is_closed_by_peer(&self) -> bool {
         self.socket.is_closed_by_peer()
+    }
+
+    fn limit_buffers(&mut self, room: &Arc<BufferRoom>) {
+        self.socket.limit_buffers(room);
     }
 
     fn send_tcp_ack(&self) {

@@ -23,10 +23,15 @@ impl Client {
     pub(super) fn drive_inbox(&mut self, ctx: &mut Context<Self>) {
         let mut batch = BATCH.take();
         self.inbox.take(&mut batch);
+        let effects_max = if self.may_copy_batch() {
+            EFFECTS_MAX
+        } else {
+            1
+        };
         for item in batch.drain(..) {
             self.handle_item(item, ctx);
             // Written packets can make the socket unwritable, which affects later items.
-            if self.effects.len() >= EFFECTS_MAX {
+            if self.effects.len() >= effects_max {
                 self.run_effects(ctx);
             }
         }

@@ -322,7 +322,7 @@ impl ServerContext {
     pub(crate) fn deliver_live(&self, message: &Arc<Message>, group: Option<&GroupId>) {
         let live = &self.live;
         let (held, other_bytes) = live.hold(message);
-        let is_node_full = other_bytes > self.resources().budget_share(BUDGET_PARTS);
+        let is_node_full = other_bytes > self.buffer_share(BUDGET_PARTS);
         let queues = live.queues.read();
         let push = |id: &ByteString| {
             let Some(queue) = queues.get(id) else { return };

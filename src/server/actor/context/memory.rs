@@ -8,9 +8,10 @@ use std::sync::atomic::{AtomicIsize, AtomicUsize, Ordering};
 use bytestring::ByteString;
 use parking_lot::Mutex;
 
-use super::NodeSettings;
 use super::resources::Resources;
+use super::{NodeSettings, ServerContext};
 use crate::actor::flow::payloads::PayloadHolders;
+use crate::actor::mailbox::buffer_room::BufferRoom;
 use crate::actor::mailbox::byte_budget::ByteBudget;
 use crate::queue::ByteLimits;
 
@@ -20,7 +21,12 @@ pub const NEARLY_FULL_PERCENT: usize = 80;
 /// The counters of a node's memory budget.
 #[derive(Debug)]
 pub struct Memory {
+    /// The limits of in-memory queues while the whole budget is available.
     pub limits: ByteLimits,
+    #[doc(hidden)]
+    pub buffers: Arc<BufferRoom>,
+    /// `limits.node`, fitted to the available memory.
+    queued_bytes_max: AtomicUsize,
     /// Messages in the hubs' inboxes. Reads pause while it is exceeded.
     pub hub_inboxes: Arc<ByteBudget>,
     /// Clients' messages that are not stored yet. While it is exceeded, the clients that contribute
@@ -48,12 +54,23 @@ impl Memory {
         };
         Self {
             limits,
+            buffers: BufferRoom::new(resources.budget_share(1)),
+            queued_bytes_max: AtomicUsize::new(limits.node),
             hub_inboxes: ByteBudget::new(resources.hub_inboxes_bytes()),
             storing: ByteBudget::new(resources.storing_bytes()),
             answers: ByteBudget::new(resources.answers_bytes()),
             queued_bytes: AtomicIsize::new(0),
             payloads: Mutex::default(),
             backlogs: Mutex::default(),
+        }
+    }
+
+    /// The present limits of in-memory queues.
+    #[doc(hidden)]
+    pub fn fitted_limits(&self) -> ByteLimits {
+        ByteLimits {
+            node: self.queued_bytes_max.load(Ordering::Relaxed),
+            ..self.limits
         }
     }
 
@@ -93,6 +110,36 @@ impl Memory {
 
     pub(crate) fn unlist(&self, connection: u64) {
         self.backlogs.lock().remove(&connection);
+    }
+}
+
+impl ServerContext {
+    /// Fits the limits of all buffers to a sample of the free memory above the reserve.
+    pub(crate) fn fit_buffers(&self, spare_bytes: i64) {
+        let (memory, resources) = (self.memory(), self.resources());
+        let room = &memory.buffers;
+        // The two largest buffers would otherwise lower their own limits, even on an empty node.
+        let held_bytes = memory.queued_bytes().min(memory.fitted_limits().node)
+            + self.incomplete.used().min(self.incomplete.max());
+        room.sample(spare_bytes, held_bytes);
+        memory
+            .queued_bytes_max
+            .store(room.fit(memory.limits.node), Ordering::Relaxed);
+        memory
+            .hub_inboxes
+            .set_max(room.fit(resources.hub_inboxes_bytes()));
+        memory.storing.set_max(room.fit(resources.storing_bytes()));
+        self.incomplete.fit(room);
+        self.signals
+            .limit_bytes(room.fit(resources.signals_bytes()));
+    }
+
+    /// The present limit of a buffer that has one of `parts` equal parts of the memory budget.
+    #[doc(hidden)]
+    pub fn buffer_share(&self, parts: u64) -> usize {
+        self.memory()
+            .buffers
+            .fit(self.resources().budget_share(parts))
     }
 }
 

@@ -47,7 +47,7 @@ pub struct SignalBus {
     /// The number and bytes of local signals that were posted and are not handled yet.
     pending: AtomicUsize,
     pending_bytes: AtomicUsize,
-    bytes_max: usize,
+    bytes_max: AtomicUsize,
     /// The payloads in `pending_bytes`. A message that many receivers lose counts once.
     payloads: Mutex<PayloadHolders>,
     /// Counts the drops whose signals are dropped too.
@@ -61,7 +61,7 @@ impl Default for SignalBus {
             overflowed: AtomicU64::new(0),
             pending: AtomicUsize::new(0),
             pending_bytes: AtomicUsize::new(0),
-            bytes_max: PENDING_BYTES_MAX,
+            bytes_max: AtomicUsize::new(PENDING_BYTES_MAX),
             payloads: Mutex::default(),
             metrics: None,
         }
@@ -70,7 +70,7 @@ impl Default for SignalBus {
 
 impl SignalBus {
     pub(super) fn within(bytes_max: usize, metrics: Arc<Metrics>) -> Self {
-        let mut bus = Self {
+        let bus = Self {
             metrics: Some(metrics),
             ..Self::default()
         };
@@ -78,8 +78,9 @@ impl SignalBus {
         bus
     }
 
-    pub(super) fn limit_bytes(&mut self, bytes_max: usize) {
-        self.bytes_max = bytes_max.clamp(1, PENDING_BYTES_MAX);
+    pub(super) fn limit_bytes(&self, bytes_max: usize) {
+        self.bytes_max
+            .store(bytes_max.clamp(1, PENDING_BYTES_MAX), Ordering::Relaxed);
     }
 
     /// Connects the supervisor, once.
@@ -105,7 +106,10 @@ impl SignalBus {
         let listener = self.listener.get().map_or(0, |listener| listener.pending());
         let waiting =
             self.pending.load(Ordering::Relaxed).max(listener) as f64 / PENDING_MAX as f64;
-        waiting.max(self.pending_bytes.load(Ordering::Relaxed) as f64 / self.bytes_max as f64)
+        waiting.max(
+            self.pending_bytes.load(Ordering::Relaxed) as f64
+                / self.bytes_max.load(Ordering::Relaxed) as f64,
+        )
     }
 
     /// The number of signals dropped at the limits.
@@ -122,7 +126,7 @@ impl SignalBus {
         if let BusItem::Local(signal) = &item {
             let waiting = self.pending.load(Ordering::Relaxed).max(listener.pending());
             let bytes = self.pending_bytes.load(Ordering::Relaxed);
-            if waiting >= PENDING_MAX || bytes >= self.bytes_max {
+            if waiting >= PENDING_MAX || bytes >= self.bytes_max.load(Ordering::Relaxed) {
                 self.overflowed.fetch_add(1, Ordering::Relaxed);
                 if let (Signal::Dropped(dropped), Some(metrics)) = (signal, &self.metrics) {
                     metrics.addon(AddonCounter::Dropped, 1);

@@ -121,7 +121,10 @@ fn shares(node: &ServerContext, mono_ms: u64) -> [(Resource, f64); 7] {
         node.qos0_bytes.load(Ordering::Relaxed),
         node.settings.qos0_total_bytes_max,
     );
-    let queues = share(node.memory().queued_bytes(), node.memory().limits.node);
+    let queues = share(
+        node.memory().queued_bytes(),
+        node.memory().fitted_limits().node,
+    );
     [
         (
             Resource::Arbiter,
@@ -142,7 +145,7 @@ fn shares(node: &ServerContext, mono_ms: u64) -> [(Resource, f64); 7] {
         (Resource::Qos0Memory, qos0.max(queues)),
         (
             Resource::IncompletePackets,
-            share(node.incomplete.used(), node.settings.incomplete_bytes_max),
+            share(node.incomplete.used(), node.incomplete.max()),
         ),
         (
             Resource::EventLoop,

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::{Buf, Bytes, BytesMut};
 
+use crate::actor::mailbox::buffer_room::BufferRoom;
 use crate::mqtt::codec;
 use crate::session::LazyBox;
 
@@ -19,14 +20,20 @@ const HEADER_LEN_MAX: usize = 5;
 #[derive(Debug)]
 pub struct ReadBudget {
     max: usize,
+    /// `max`, fitted to the available memory.
+    fitted: AtomicUsize,
     used: AtomicUsize,
+    /// The part of `used` that is in small buffers.
+    small: AtomicUsize,
 }
 
 impl ReadBudget {
     pub fn new(max: usize) -> Self {
         Self {
             max,
+            fitted: AtomicUsize::new(max),
             used: AtomicUsize::new(0),
+            small: AtomicUsize::new(0),
         }
     }
 
@@ -34,8 +41,13 @@ impl ReadBudget {
         self.used.load(Ordering::Relaxed)
     }
 
-    pub(super) fn max(&self) -> usize {
-        self.max
+    /// The present limit.
+    pub(crate) fn max(&self) -> usize {
+        self.fitted.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn fit(&self, room: &BufferRoom) {
+        self.fitted.store(room.fit(self.max), Ordering::Relaxed);
     }
 
     /// Returns the use before.
@@ -43,18 +55,36 @@ impl ReadBudget {
         self.used.fetch_add(bytes, Ordering::Relaxed)
     }
 
+    /// Counts a buffer of this size, if it fits.
     fn take(&self, bytes: usize) -> bool {
-        // Large packets that never end must not cost other clients their connections.
-        let reserve = if bytes <= COPY_BYTES_MAX.min(self.max / 64) {
-            self.max / 8
-        } else {
-            0
-        };
-        let fits = self.add(bytes).saturating_add(bytes) <= self.max.saturating_add(reserve);
+        // Large packets that never end must not cost other clients their connections, even if the
+        // limit has fallen below their size.
+        let fits = self.count(bytes) <= self.max()
+            || (self.is_small(bytes) && self.small.load(Ordering::Relaxed) <= self.max / 8);
         if !fits {
-            self.give_back(bytes);
+            self.release(bytes);
         }
         fits
+    }
+
+    fn is_small(&self, bytes: usize) -> bool {
+        (1..=COPY_BYTES_MAX.min(self.max / 64)).contains(&bytes)
+    }
+
+    /// Counts a buffer of this size, and returns the use with it.
+    fn count(&self, bytes: usize) -> usize {
+        if self.is_small(bytes) {
+            self.small.fetch_add(bytes, Ordering::Relaxed);
+        }
+        self.add(bytes).saturating_add(bytes)
+    }
+
+    /// Undoes `count`.
+    fn release(&self, bytes: usize) {
+        if self.is_small(bytes) {
+            self.small.fetch_sub(bytes, Ordering::Relaxed);
+        }
+        self.give_back(bytes);
     }
 
     pub(super) fn give_back(&self, bytes: usize) {
@@ -126,7 +156,7 @@ impl PartialPacket {
             larger.extend_from_slice(&buffer.bytes);
             buffer.bytes = larger;
             self.budget
-                .give_back(std::mem::replace(&mut buffer.counted, capacity));
+                .release(std::mem::replace(&mut buffer.counted, capacity));
         }
         buffer.bytes.extend_from_slice(bytes);
         true
@@ -144,16 +174,16 @@ impl PartialPacket {
         let packet = bytes.split_to(len.min(bytes.len())).freeze();
         // Likewise, the remaining bytes must not keep the packet alive.
         *bytes = BytesMut::from(&bytes[..]);
-        let less = counted.saturating_sub(bytes.capacity());
-        *counted -= less;
-        self.budget.give_back(less);
+        self.budget
+            .release(std::mem::replace(counted, bytes.capacity()));
+        self.budget.count(*counted);
         packet
     }
 
     /// Removes all bytes and releases the budget.
     pub(crate) fn take_all(&mut self) -> BytesMut {
         let Buffer { bytes, counted } = self.buffer.take();
-        self.budget.give_back(counted);
+        self.budget.release(counted);
         bytes
     }
 
@@ -246,6 +276,19 @@ mod tests {
                 .sum::<usize>(),
             10
         );
+    }
+
+    #[test]
+    fn small_packets_pass_after_the_limit_has_fallen_below_the_large_ones() {
+        let budget = Arc::new(ReadBudget::new(80_000));
+        let packet = publish_of(100_000);
+        let [mut first, mut second] = [(); 2].map(|()| PartialPacket::new(Arc::clone(&budget)));
+        assert!(first.append(&packet[..50_000], MAX));
+        let room = BufferRoom::new(240_000);
+        room.sample(0, 0);
+        budget.fit(&room);
+        assert!(!second.append(&packet[..2_000], MAX));
+        assert!(second.append(&packet[..1_000], MAX));
     }
 
     #[test]

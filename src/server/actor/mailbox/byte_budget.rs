@@ -10,14 +10,14 @@ const COUNTED_BYTES_MIN: usize = 512;
 /// Never refuses bytes. Their sources pause while it is exceeded.
 #[derive(Debug)]
 pub struct ByteBudget {
-    max: usize,
+    max: AtomicUsize,
     used: AtomicUsize,
 }
 
 impl ByteBudget {
     pub(crate) fn new(max: usize) -> Arc<Self> {
         Arc::new(Self {
-            max,
+            max: AtomicUsize::new(max),
             used: AtomicUsize::new(0),
         })
     }
@@ -27,11 +27,15 @@ impl ByteBudget {
     }
 
     pub fn max(&self) -> usize {
-        self.max
+        self.max.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_max(&self, max: usize) {
+        self.max.store(max, Ordering::Relaxed);
     }
 
     pub(crate) fn is_exceeded(&self) -> bool {
-        self.used() > self.max
+        self.used() > self.max()
     }
 
     /// Counts one message.

@@ -179,10 +179,14 @@ pub enum HubItem {
 }
 
 impl HubItem {
-    /// The size of the message that the item keeps in memory, if any.
+    /// The size of the message that the item keeps in memory, if any, with the deliveries of its
+    /// fan-out.
     pub(crate) fn message_bytes(&self) -> usize {
         match self {
-            Self::Publish { message, .. } => message.size_bytes(),
+            Self::Publish { message, targets } => {
+                let each = size_of::<LocalTarget>() + size_of::<Delivery>();
+                message.size_bytes() + targets.len().saturating_sub(1) * each
+            }
             Self::Enqueue { delivery, .. } | Self::Dispatch { delivery, .. } => {
                 delivery.message.size_bytes()
             }

@@ -1,5 +1,7 @@
 //! Inboxes, the message types of all actors, and the clock and transport interfaces.
 
+#[doc(hidden)]
+pub mod buffer_room;
 pub mod byte_budget;
 pub mod clock;
 pub mod critical;

@@ -6,6 +6,8 @@ use std::task::{Context, Poll};
 
 use bytestring::ByteString;
 
+use super::buffer_room::BufferRoom;
+
 /// A byte stream that is polled in the client actor's context.
 pub trait Transport {
     /// Reads into `buffer`. Returns 0 if the peer closed the connection.
@@ -28,6 +30,9 @@ pub trait Transport {
     /// meanwhile.
     #[doc(hidden)]
     fn send_tcp_ack(&self) {}
+    /// Keeps the buffers of the transport and of its socket within the node's free memory.
+    #[doc(hidden)]
+    fn limit_buffers(&mut self, _room: &std::sync::Arc<BufferRoom>) {}
     /// Hands over the details of the handshakes, once. A plain connection has none.
     fn take_details(&mut self) -> Option<Box<TransportDetails>> {
         None

@@ -148,9 +148,7 @@ fn push(
     if incarnation < stream.peer {
         return give_up(node, forwarded, Ok(()));
     }
-    if stream.messages.len() >= MESSAGES_MAX
-        || stream.messages.bytes() >= node.resources().budget_share(4)
-    {
+    if stream.messages.len() >= MESSAGES_MAX || stream.messages.bytes() >= node.buffer_share(4) {
         return give_up(node, forwarded, Err(SubmitError::Overloaded));
     }
     stream.large += usize::from(is_large(&forwarded));

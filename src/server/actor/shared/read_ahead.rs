@@ -31,8 +31,7 @@ impl SharedSubscription {
 
     pub(super) fn offered_bytes_max(&self) -> usize {
         self.node
-            .resources()
-            .budget_share(BUDGET_PARTS)
+            .buffer_share(BUDGET_PARTS)
             .max(2 * Dispatcher::MEMBER_BYTES_MAX)
     }
 

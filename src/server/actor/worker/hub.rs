@@ -210,7 +210,7 @@ impl Local {
     fn presence_filters(&self, grant: &Grant) -> Vec<ByteString> {
         let read = |state: &State| {
             let filters = state
-                .session(grant.client())
+                .stored_session(grant.client())
                 .into_iter()
                 .flat_map(|session| session.filters_starting_with("$presence"));
             filters.filter(|it| is_presence(it)).cloned().collect()
@@ -239,7 +239,7 @@ impl Local {
     fn has_entries(&self, grant: &Grant) -> bool {
         let read = |state: &State| {
             state
-                .session(grant.client())
+                .stored_session(grant.client())
                 .is_some_and(|session| !session.queue.entries.is_empty())
                 || state.retained_cursors(grant.client()).next().is_some()
                 || !state.unconfirmed_values(grant.client()).is_empty()
@@ -304,9 +304,9 @@ impl Local {
                 || certificate_in(&delivery.message.topic, self.node.has_tenants())
                     != Some(Certificate::NodeBirth))
             && (delivery.message.message_expiry_interval.is_none() || !self.node.is_stale())
-            && queue
-                .fast_path
-                .pass(delivery.qos, delivery.message.size_bytes(), mailbox.len())
+            && let (size_bytes, waiting) = (delivery.message.size_bytes(), mailbox.len())
+            && size_bytes.saturating_mul(waiting) < self.node.memory().buffers.send_bytes()
+            && queue.fast_path.pass(delivery.qos, size_bytes, waiting)
         {
             self.note_sent(connection, &delivery, false);
             return mailbox.post(ClientItem::Deliver(delivery));
@@ -560,7 +560,7 @@ impl Hub {
         for (connection, mailbox, grant) in local {
             let current = |state: &State| {
                 state
-                    .session(grant.client())
+                    .stored_session(grant.client())
                     .and_then(|session| session.connection)
             };
             if cluster.read(shard, current).flatten() == Some(grant.connection) {

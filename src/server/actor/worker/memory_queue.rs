@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytestring::ByteString;
 
-use crate::actor::context::memory::{Backlog, NEARLY_FULL_PERCENT};
+use crate::actor::context::memory::{Backlog, Memory, NEARLY_FULL_PERCENT};
 use crate::mqtt::{Delivery, Message, Origin, QoS};
 use crate::queue::byte_limits::Usage;
 use crate::queue::{ClientQueue, End, Pop, Push, QueueLimits};
@@ -22,7 +22,7 @@ use super::hub::Local;
 
 /// A queue with more than this waiting cannot write it all in one turn.
 const TURN_BYTES: usize = 256 * 1024;
-/// Smaller messages are not counted once they are handed to the client actor. A batch bounds them.
+/// Smaller messages are not counted once the client actor copies them. A batch bounds them.
 const UNWRITTEN_BYTES_MIN: usize = 4096;
 /// A receiver is stalled after this many ticks without progress.
 const STALLED_TICKS: u8 = 2;
@@ -119,6 +119,9 @@ impl MemoryQueue {
         in_flight: u32,
     ) -> QueueLimits {
         let mut limits = local.node().settings.queue;
+        limits.qos0_bytes_max = limits
+            .qos0_bytes_max
+            .saturating_add(local.node().memory().buffers.displaced_bytes());
         let counted = u32::try_from(self.queue.counted_len())
             .unwrap_or(u32::MAX)
             .saturating_add(in_flight);
@@ -161,7 +164,9 @@ impl MemoryQueue {
         if is_qos0 {
             // A message that leaves at once is exempt, so slow readers do not affect fast ones.
             let waits = !receiving.is_ready || self.queue.qos0_bytes() >= TURN_BYTES;
+            // So is one that the socket would take if it were not limited.
             if waits
+                && self.queue.qos0_bytes() >= memory.buffers.displaced_bytes()
                 && node.qos0_bytes.load(Ordering::Relaxed) >= node.settings.qos0_total_bytes_max
             {
                 return false;
@@ -169,21 +174,24 @@ impl MemoryQueue {
         }
         let has_quota =
             is_qos0 || receiving.in_flight + self.queue.counted_len() < receiving.window;
-        let leaves_at_once = receiving.is_ready && has_quota && self.waiting_bytes < TURN_BYTES;
+        let leaves_at_once = receiving.is_ready
+            && has_quota
+            && self.waiting_bytes < TURN_BYTES.min(memory.buffers.send_bytes());
         let node_bytes = memory.queued_bytes();
+        let limits = memory.fitted_limits();
         let usage = Usage {
             waiting: self.waiting_bytes,
             node: node_bytes,
             is_stalled: self.is_stalled(),
             leaves_at_once,
-            is_shared: node_bytes >= memory.limits.node
-                && local.ledger.is_held(memory, &delivery.message),
+            is_shared: node_bytes >= limits.node && local.ledger.is_held(memory, &delivery.message),
         };
-        let mut to_free = if memory.limits.node_admits(&usage, size) {
-            0
-        } else {
-            size
-        };
+        let mut to_free =
+            if limits.node_admits(&usage, size) && (leaves_at_once || self.has_guarantee(memory)) {
+                0
+            } else {
+                size
+            };
         if is_qos0 {
             return to_free == 0;
         }
@@ -240,7 +248,7 @@ impl MemoryQueue {
 
     fn hold(&mut self, local: &Local, message: &Arc<Message>, has_weight: bool) {
         let size = message.size_bytes();
-        if size < UNWRITTEN_BYTES_MIN {
+        if size < UNWRITTEN_BYTES_MIN && local.node().memory().buffers.may_copy_batch() {
             return;
         }
         let memory = local.node().memory();
@@ -262,7 +270,7 @@ impl MemoryQueue {
         let Some(behind) = self.behind.existing() else {
             return;
         };
-        for message in behind.unwritten.drain(..) {
+        for message in std::mem::take(&mut behind.unwritten) {
             local
                 .ledger
                 .remove(local.node().memory(), &message, message.size_bytes());
@@ -304,9 +312,10 @@ impl MemoryQueue {
         };
         while self.is_stalled()
             && self.waiting_bytes > keep
-            && memory
-                .limits
+            && (memory
+                .fitted_limits()
                 .must_shed(self.waiting_bytes, memory.queued_bytes())
+                || !self.has_guarantee(memory))
             && node.signals.fullness() < SHED_SIGNALS_MAX
             && let Some(lost) = self
                 .take(local, QoS::AtMostOnce, end)
@@ -338,7 +347,7 @@ impl MemoryQueue {
             is_stalled: self.is_stalled(),
             ..Usage::default()
         };
-        memory.limits.percent_used(self.weight, &usage)
+        memory.fitted_limits().percent_used(self.weight, &usage)
     }
 
     /// Whether the queue has reached a quarter of any of its limits.
@@ -427,6 +436,14 @@ impl MemoryQueue {
         if behind.unwritten.is_empty() {
             self.behind.clear();
         }
+    }
+
+    /// Whether the queue may hold its few guaranteed bytes. Those of thousands of queues can exceed
+    /// the available memory. Stalled queues lose them first.
+    fn has_guarantee(&self, memory: &Memory) -> bool {
+        let limit = memory.fitted_limits().node;
+        let factor = if self.is_stalled() { 1 } else { 2 };
+        limit == memory.limits.node || memory.queued_bytes() / factor < limit
     }
 
     fn is_stalled(&self) -> bool {

@@ -65,6 +65,37 @@ fn the_byte_limit_of_a_queue_drops_by_its_strategy() {
 }
 
 #[test]
+fn thousands_of_short_queues_stay_within_the_available_memory() {
+    let local = node(false);
+    local.node().fit_buffers(6 << 20);
+    let push = |queue: &mut MemoryQueue, receiving| {
+        let given = delivery(
+            &message(8000),
+            QoS::AtLeastOnce,
+            false,
+            SubscriptionIds::new(),
+        );
+        queue.push(&local, (Box::new(given), false), receiving, |_, _| {})
+    };
+    let mut queues: Vec<_> = (0..2000).map(|_| MemoryQueue::default()).collect();
+    for queue in &mut queues {
+        push(queue, BLOCKED);
+    }
+    assert_eq!(used(&local) / MIB, 4);
+    let ready = Receiving {
+        is_ready: true,
+        ..BLOCKED
+    };
+    let mut healthy = MemoryQueue::default();
+    assert!(push(&mut healthy, ready));
+    for queue in &mut queues {
+        (0..STALLED_TICKS).for_each(|_| queue.tick(&local, 1, |_, _| {}));
+    }
+    assert!(used(&local) <= 2 * MIB, "{}", used(&local));
+    assert!(push(&mut healthy, BLOCKED));
+}
+
+#[test]
 fn a_message_counts_until_it_is_written() {
     let local = node(false);
     let mut queue = MemoryQueue::default();

@@ -20,6 +20,7 @@ use tokio::sync::oneshot;
 
 use crate::actor::flow::receiver_window::fraction;
 use crate::actor::flow::send_ahead::SendAhead;
+use crate::actor::mailbox::buffer_room;
 use crate::actor::mailbox::clock;
 use crate::actor::mailbox::inbox::{Inbox, InboxHandler, Mailbox, watch_inbox};
 use crate::actor::mailbox::messages::{ClientItem, ClientMailbox, Grant};
@@ -49,7 +50,7 @@ const READ_MAX: usize = 64;
 /// Limits of one batch for the client actor. The next batch follows once this one is written, which
 /// bounds the backlog of an unwritable socket.
 const BATCH_MESSAGES_MAX: usize = 512;
-const BATCH_BYTES_MAX: usize = 256 * 1024;
+const BATCH_BYTES_MAX: usize = buffer_room::BATCH_BYTES;
 /// A batch of this size can fill the write buffer, so its messages count until they are written.
 const BATCH_BYTES_COUNTED: usize = 64 * 1024;
 
@@ -287,7 +288,9 @@ impl Queue {
         let sent = self.local.node().cluster().and_then(|cluster| {
             cluster
                 .read(grant.shard, |state| {
-                    state.session(grant.client()).map(|s| s.queue_head.sent_seq)
+                    state
+                        .stored_session(grant.client())
+                        .map(|s| s.queue_head.sent_seq)
                 })
                 .flatten()
         });
@@ -491,7 +494,8 @@ impl Queue {
         if !self.is_presence_first {
             self.deliver_presence(window, &mut batch);
         }
-        if batch.is_full() || batch.bytes >= BATCH_BYTES_COUNTED {
+        let allowance = self.local.node().memory().buffers.send_bytes();
+        if batch.is_full() || batch.bytes >= BATCH_BYTES_COUNTED.min(allowance) {
             self.batch_pending = true;
             self.client.post(ClientItem::HandMore);
         } else {
@@ -658,7 +662,7 @@ impl Queue {
     fn entries_after(&self, grant: &Grant, after: u64, max: usize) -> Entries {
         let read = |state: &State| {
             let current = state
-                .session(grant.client())
+                .stored_session(grant.client())
                 .filter(|session| session.connection == Some(grant.connection));
             let Some(current) = current else {
                 return Entries {

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -10,6 +11,7 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 
 use super::frame::{self, Control, Decoder};
 use crate::actor::Transport;
+use crate::actor::mailbox::buffer_room::BufferRoom;
 use crate::actor::mailbox::transport::BadFrame;
 use crate::listener::stream::PeerActivity;
 
@@ -169,6 +171,10 @@ impl<S: AsyncRead + AsyncWrite + PeerActivity + Unpin> Transport for WebSocketTr
         Poll::Pending
     }
 
+    fn limit_buffers(&mut self, room: &Arc<BufferRoom>) {
+        self.socket.limit_buffers(room);
+    }
+
     fn take_heard(&mut self) -> bool {
         self.socket.take_heard()
     }
@@ -191,7 +197,12 @@ impl<S: AsyncRead + AsyncWrite + PeerActivity + Unpin> Transport for WebSocketTr
             return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
         }
         let payload = bytes
-            .get(..bytes.len().min(FRAME_BYTES_MAX))
+            .get(
+                ..bytes
+                    .len()
+                    .min(FRAME_BYTES_MAX)
+                    .min(self.socket.send_bytes()),
+            )
             .unwrap_or_default();
         frame::encode(frame::BINARY, payload, &mut self.out);
         match self.drain(cx) {

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use crate::actor::client::Client;
+use crate::actor::client::write::is_dispatched;
 use crate::actor::shared;
 use crate::mqtt::{Delivery, GroupId, QoS, Source};
 use crate::presence::is_presence_message;
@@ -77,7 +78,9 @@ impl Client {
             || !(self.waits_for_the_socket(&delivery) || self.awaits_review())
         {
             self.send_or_delay(delivery);
-        } else if self.writer.is_writable() && self.delays_too_much_qos0() {
+        } else if (self.writer.is_writable() || is_dispatched(&delivery))
+            && self.delays_too_much_qos0()
+        {
             self.not_writable(&delivery);
         } else {
             self.outbound.delayed.get_mut().push_back(delivery);
@@ -113,7 +116,7 @@ impl Client {
             if !self.send(delivery) {
                 self.outbound.delayed.get_mut().extend(kept);
             }
-        } else if !self.writer.is_writable() && !self.reserve_unflushed() {
+        } else if !self.writer.is_writable() && !self.reserve_unflushed(&delivery) {
             self.not_writable(&delivery);
         } else if !self.machine.deliver(delivery, self.now, &mut self.effects) {
             tracing::debug!(
@@ -181,11 +184,14 @@ impl Client {
                     .map(|it| certificate_in(&it.topic, self.local.node().has_tenants()))
                     == [Some(Certificate::NodeDeath), Some(Certificate::NodeBirth)]
         };
-        (!self.writer.is_writable() && (message.retain || is_presence_message(message)))
+        let is_not_copied = || !self.may_copy_batch() && !is_dispatched(delivery);
+        (!self.writer.is_writable()
+            && (message.retain || is_presence_message(message) || is_not_copied()))
             || self.outbound.delayed.iter().any(goes_first)
     }
 
-    /// While the socket is writable, the queue keeps handing over QoS 0 messages.
+    /// While the socket is writable, the queue keeps handing over QoS 0 messages. A dispatcher
+    /// always does.
     fn delays_too_much_qos0(&self) -> bool {
         let qos0 = self
             .outbound
@@ -222,7 +228,11 @@ impl Client {
             } else {
                 self.send_delayed(delivery)
             };
-            if !is_done {
+            if self.outbound.delayed.is_empty() {
+                self.outbound.delayed.clear();
+            }
+            // The caller runs the effects, which may fill the socket, and calls this again.
+            if !is_done || (!self.may_copy_batch() && !self.effects.is_empty()) {
                 break;
             }
         }

@@ -11,7 +11,7 @@ use crate::actor::findings::Kind;
 use crate::mqtt::{Packet, PublishRefusal, ReasonCode, codec};
 use crate::telemetry::RateLimited;
 
-use super::Input;
+use super::{Input, TURN_PACKETS_MAX};
 
 /// The first byte of the packet.
 const DISCONNECT: u8 = 0xE0;
@@ -89,7 +89,7 @@ impl Client {
         crate::warn_limited!(
             BUDGET_EXCEEDED,
             peer = ?self.accepted.peer(),
-            "disconnecting a client: incomplete packets exceed restrictions/max-incomplete-packet-memory"
+            "disconnecting a client: incomplete packets exceed restrictions/max-incomplete-packet-memory, or their share of the free memory"
         );
         self.reader.partial.take_all();
         let reason = "the node's memory limit for incomplete packets is reached";
@@ -192,6 +192,12 @@ impl Client {
             "a packet that was read without a lease waits for the catch-up"
         );
         self.reader.turn_packets += 1;
+        if matches!(packet, Packet::Publish(_))
+            && self.local.node().memory().hub_inboxes.is_exceeded()
+        {
+            // One read can hold hundreds of broadcasts, each with thousands of deliveries.
+            self.reader.turn_packets = TURN_PACKETS_MAX;
+        }
         if !matches!(
             packet,
             Packet::Puback(_) | Packet::Pubrec(_) | Packet::Pubcomp(_)

@@ -220,7 +220,9 @@ impl Client {
         ctx: &mut Context<Self>,
         cx: &mut TaskContext<'_>,
     ) -> usize {
-        let max = self.rate_read_bytes(max);
+        // Bytes that cannot be handled at once stay in the connection's own buffer.
+        let allowance = self.local.node().memory().buffers.receiving.allowance();
+        let max = self.rate_read_bytes(max.min(allowance));
         let outcome = READ_BUFFER.with_borrow_mut(|buffer| {
             let buffer = buffer
                 .get_mut(..max.min(READ_BUFFER_BYTES))

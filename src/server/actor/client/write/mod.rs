@@ -8,7 +8,7 @@ use std::task::{Context as TaskContext, Poll};
 use actix::Context;
 
 use crate::actor::worker::queue::QueueItem;
-use crate::mqtt::{Delivery, Packet, ProtocolVersion};
+use crate::mqtt::{Delivery, Packet, ProtocolVersion, Source};
 use crate::telemetry::OutgoingPacket;
 
 use super::Client;
@@ -16,12 +16,12 @@ use super::timer::REACTOR_DELAY;
 use buffer::{SHARED_BYTES_MIN, WriteBuffer};
 
 /// A socket is unwritable above the high mark of unsent bytes, and writable again below the low
-/// mark. The values are HiveMQ's.
+/// mark. The values are HiveMQ's. Both shrink with the socket's allowance.
 pub(super) const HIGH_WATER_BYTES: usize = 65_536;
 const LOW_WATER_BYTES: usize = 32_768;
 
-/// Node-wide limit on QoS 0 messages buffered on unwritable sockets, as in HiveMQ. Each socket's
-/// buffer is also limited to the QoS 0 byte limit of its queue.
+/// Node-wide limit on the dispatchers' QoS 0 messages on unwritable sockets, as in HiveMQ. Each
+/// socket's buffer is also limited to the QoS 0 byte limit of its queue.
 const UNFLUSHED_QOS0_MAX: usize = 1000;
 
 pub(super) struct Writer {
@@ -70,6 +70,11 @@ impl Writer {
     }
 }
 
+/// Whether a delivery has bypassed the connection's queue, which waits for the socket.
+pub(super) fn is_dispatched(delivery: &Delivery) -> bool {
+    matches!(delivery.source, Source::Share { .. })
+}
+
 impl Client {
     /// Writes the output of a turn. Returns true if the socket became writable, so there may be
     /// more to read and write.
@@ -87,6 +92,11 @@ impl Client {
         let became_writable = !was_writable && self.writer.writable;
         if became_writable {
             self.run_effects(ctx); // send the delayed deliveries
+            if self.writer.writable {
+                // Only now, so that at most one batch is delayed.
+                self.local
+                    .post(self.connection.connection, QueueItem::Writable(true));
+            }
         }
         became_writable
     }
@@ -109,9 +119,12 @@ impl Client {
             return;
         }
         let before_bytes = self.writer.out.len();
-        self.writer
-            .out
-            .push(packet, version, || self.transport.is_write_vectored());
+        let may_share = || {
+            let allowance = self.local.node().memory().buffers.send_bytes();
+            self.transport.is_write_vectored()
+                || matches!(packet, Packet::Publish(it) if it.payload.len() > allowance)
+        };
+        self.writer.out.push(packet, version, may_share);
         let size_bytes = self.writer.out.len() - before_bytes;
         self.local
             .node()
@@ -120,10 +133,10 @@ impl Client {
         if !self.writer.writable && !matches!(packet, Packet::Publish(_)) {
             self.extras.get_mut().write.unread_response_bytes += size_bytes;
         }
-        if self.writer.writable && self.writer.out.len() > HIGH_WATER_BYTES {
+        if self.writer.writable && self.writer.out.len() > self.high_water_bytes() {
             // A long turn does not mean a slow reader, so try to write first.
             self.write_early();
-            if self.writer.out.len() > HIGH_WATER_BYTES {
+            if self.writer.out.len() > self.high_water_bytes() {
                 self.set_writable(false);
             }
         }
@@ -141,7 +154,8 @@ impl Client {
         {
             return false;
         }
-        let max_bytes = HIGH_WATER_BYTES
+        let max_bytes = self
+            .high_water_bytes()
             .saturating_sub(self.writer.out.len())
             .min(SHARED_BYTES_MIN);
         let size_bytes = self.writer.out.push_with(|out| {
@@ -166,6 +180,14 @@ impl Client {
                     .extras
                     .get()
                     .is_none_or(|extras| extras.write.unread_response_bytes < LOW_WATER_BYTES))
+    }
+
+    pub(super) fn may_copy_batch(&self) -> bool {
+        self.local.node().memory().buffers.may_copy_batch()
+    }
+
+    fn high_water_bytes(&self) -> usize {
+        HIGH_WATER_BYTES.min(self.local.node().memory().buffers.send_bytes())
     }
 
     /// Writes without waiting for the end of the turn.
@@ -217,24 +239,28 @@ impl Client {
                 extras.write.unread_response_bytes = 0;
             }
         } else {
-            gauge.inc()
+            gauge.inc();
+            // This starts the queue actor. One that started later would assume a writable socket.
+            self.local
+                .post(self.connection.connection, QueueItem::Writable(false));
         }
-        // Start the queue actor if needed. One that started later would assume a writable socket.
-        self.local
-            .post(self.connection.connection, QueueItem::Writable(writable));
     }
 
     /// Marks the socket writable again if enough was written.
     fn written(&mut self) {
-        if !self.writer.writable && self.writer.out.len() < LOW_WATER_BYTES {
+        if !self.writer.writable && self.writer.out.len() < self.high_water_bytes() / 2 {
             self.set_writable(true);
         }
     }
 
     /// Reserves space for a QoS 0 message on an unwritable socket.
-    pub(super) fn reserve_unflushed(&mut self) -> bool {
+    pub(super) fn reserve_unflushed(&mut self, delivery: &Delivery) -> bool {
         if self.writer.out.len() >= self.local.node().settings.queue.qos0_bytes_max {
             return false;
+        }
+        // The rest of a batch from the connection's own queue, which sends no further one.
+        if !is_dispatched(delivery) {
+            return true;
         }
         let unflushed = &self.local.node().stuffed;
         let free = unflushed.fetch_add(1, Ordering::Relaxed) < UNFLUSHED_QOS0_MAX;
