@@ -4,4 +4,4 @@ mod cluster_local;
 mod command_line;
 mod init;
 mod lab;
-mod load;
+pub mod load;

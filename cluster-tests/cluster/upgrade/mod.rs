@@ -325,6 +325,16 @@ async fn the_backup_of_commit_c9333376_is_restored() {
 }
 
 #[tokio::test]
+async fn directories_of_commit_7343710e_are_served() {
+    directories_are_served("7343710e").await;
+}
+
+#[tokio::test]
+async fn the_backup_of_commit_7343710e_is_restored() {
+    backup_is_restored("7343710e").await;
+}
+
+#[tokio::test]
 async fn directories_of_protocol_8_are_served() {
     directories_are_served("protocol-8").await;
 }
@@ -626,6 +636,7 @@ async fn a_cluster_admits_tenants_only_when_all_nodes_are_upgraded() {
 
 /// Upgrades a cluster of a release node by node under load, which continues until the cluster
 /// version has risen. `make test-upgrade` builds the releases and runs the tests that call this.
+/// If the release has the current node protocol, one node is rolled back instead.
 /// The nodes are killed in turn, `kills` times with one new node and `kills` times with two.
 async fn roll_under_load(trio: &mut Trio, fill_more: impl AsyncFnOnce(&Trio), kills: usize) {
     let old = old_program();
@@ -633,6 +644,7 @@ async fn roll_under_load(trio: &mut Trio, fill_more: impl AsyncFnOnce(&Trio), ki
         .iter_mut()
         .for_each(|node| node.program = Some(old.clone()));
     trio.start_all();
+    let old_protocol = newest_protocol(&trio.nodes[0]);
     fill_more(trio).await;
     fill_first_half(trio).await;
     fill_second_half(trio).await;
@@ -695,30 +707,40 @@ async fn roll_under_load(trio: &mut Trio, fill_more: impl AsyncFnOnce(&Trio), ki
             wait_traffic(&format!("after node {victim} has returned"));
         }
     }
-    wait::until("the cluster version is raised", VERSION_RAISED, || {
-        trio.nodes
-            .iter()
-            .any(|node| node.stderr().contains("raising the cluster version"))
-            .then_some(())
-    });
-    wait_traffic("after the cluster version was raised");
-    // The raise is in effect once the previous release is refused. The restart also replays a log
-    // that holds commands of both versions.
-    assert!(trio.nodes[1].stop().success());
-    let home = tempfile::tempdir().unwrap();
-    let mut outdated = Node::within(home.path(), "outdated", trio.nodes[1].config.clone());
-    outdated.program = Some(old);
-    outdated.launch();
-    wait::until("the previous release is refused", SOON, || {
-        outdated
-            .stderr()
-            .contains("refused by the peer: protocol versions")
-            .then_some(())
-    });
-    outdated.kill();
-    trio.nodes[1].launch();
-    trio.wait_ready_one(1);
-    wait_traffic("after a restart with the new cluster version");
+    if newest_protocol(&trio.nodes[0]) == old_protocol {
+        for program in [Some(old), None] {
+            assert!(trio.nodes[1].stop().success());
+            trio.nodes[1].program = program;
+            trio.nodes[1].launch();
+            trio.wait_ready_one(1);
+            wait_traffic("after a rollback, and after the next upgrade");
+        }
+    } else {
+        wait::until("the cluster version is raised", VERSION_RAISED, || {
+            trio.nodes
+                .iter()
+                .any(|node| node.stderr().contains("raising the cluster version"))
+                .then_some(())
+        });
+        wait_traffic("after the cluster version was raised");
+        // The raise is in effect once the previous release is refused. The restart also replays a
+        // log that holds commands of both versions.
+        assert!(trio.nodes[1].stop().success());
+        let home = tempfile::tempdir().unwrap();
+        let mut outdated = Node::within(home.path(), "outdated", trio.nodes[1].config.clone());
+        outdated.program = Some(old);
+        outdated.launch();
+        wait::until("the previous release is refused", SOON, || {
+            outdated
+                .stderr()
+                .contains("refused by the peer: protocol versions")
+                .then_some(())
+        });
+        outdated.kill();
+        trio.nodes[1].launch();
+        trio.wait_ready_one(1);
+        wait_traffic("after a restart with the new cluster version");
+    }
     _ = stop.send(());
     let acknowledged = load.await.unwrap();
     let mut last = Client::connect(trio.mqtt(1), &Options::v5("last")).await;
@@ -739,6 +761,15 @@ async fn roll_under_load(trio: &mut Trio, fill_more: impl AsyncFnOnce(&Trio), ki
     assert_eq!(missing, Vec::<u64>::new());
     assert!(numbers.is_sorted(), "in order of their first arrival");
     served(trio).await;
+}
+
+/// The highest node protocol that the node supports.
+fn newest_protocol(node: &Node) -> u64 {
+    wait::until("the node reports its protocol", SOON, || {
+        let status = node.status()?;
+        let mut members = status["members"].as_array()?.iter();
+        members.find(|member| member["name"] == node.name)?["protocol"][1].as_u64()
+    })
 }
 
 /// Publishes numbers, each until it is acknowledged by some node; returns those that were.

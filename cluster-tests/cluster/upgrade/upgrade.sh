@@ -57,7 +57,12 @@ for release in "$@"; do
         build "$commit" "$program"
     fi
     echo "Upgrading from $release"
-    if git cat-file -e "$commit:cluster-tests/fixtures/protocol-8" 2>/dev/null; then
+    # A release with the fixture of record format 6 has node protocol 9, and so the grace period.
+    if git cat-file -e "$commit:cluster-tests/fixtures/record-6" 2>/dev/null; then
+        run "$program" cluster::upgrade::a_cluster_with_connectors_and_channels_is_rolled_under_load \
+            cluster::upgrade::a_cluster_of_two_releases_loses_nothing_when_its_nodes_are_killed \
+            tools::load::fleet_failover::heavy::a_cluster_with_a_grace_period_is_upgraded_under_a_fleet
+    elif git cat-file -e "$commit:cluster-tests/fixtures/protocol-8" 2>/dev/null; then
         run "$program" cluster::upgrade::a_cluster_with_connectors_and_channels_is_rolled_under_load \
             cluster::upgrade::a_cluster_of_two_releases_loses_nothing_when_its_nodes_are_killed \
             access::http_authorization::wills::the_will_of_a_client_that_connected_during_an_upgrade_is_checked \

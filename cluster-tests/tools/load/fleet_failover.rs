@@ -112,6 +112,20 @@ mod heavy {
         fleet.assert_complete(&result);
         SMALL.assert_complete(&SMALL.run(&mut trio, |trio| SMALL.inflict(Fault::Freeze, trio)));
     }
+
+    #[test]
+    #[ignore = "needs the program of release 0.4.0 or later in TROUPEMQ_OLD_BIN"]
+    fn a_cluster_with_a_grace_period_is_upgraded_under_a_fleet() {
+        let mut trio = shipped_cluster(Weight::Cluster);
+        for node in &mut trio.nodes {
+            node.program = Some(old_program());
+        }
+        trio.start_all();
+        SMALL.assert_complete(&SMALL.run(&mut trio, |trio| {
+            trio.nodes.iter_mut().for_each(|node| node.program = None);
+            SMALL.inflict(Fault::RollingRestart, trio);
+        }));
+    }
 }
 
 /// After `make build`, run these with `TROUPEMQ_BIN=$PWD/target/release/troupemq cargo test
@@ -169,6 +183,15 @@ fn survives_each_fault(weight: Weight, fleet: Fleet) {
         .for_each(|result| fleet.assert_complete(result));
 }
 
+/// Runs a small fleet on a running cluster that has no other connections.
+pub fn survives_a_kill_and_a_rolling_restart(trio: &mut Trio) {
+    let fleet = Fleet { rate: 75, ..SMALL };
+    fleet.assert_complete(&fleet.run(trio, |trio| {
+        fleet.inflict(Fault::Kill, trio);
+        fleet.inflict(Fault::RollingRestart, trio);
+    }));
+}
+
 /// Runs a fleet over TLS on nodes with 32 arbiters and the memory budget of a pod of 1 GiB. Checks
 /// that their peak memory stays within that budget.
 fn run_in_pods(weight: Weight, mut fleet: Fleet, faults: &[Fault]) -> Value {
@@ -203,7 +226,7 @@ fn run_in_pods(weight: Weight, mut fleet: Fleet, faults: &[Fault]) -> Value {
 }
 
 /// The nodes of `config/cluster` on free ports, not started.
-fn shipped_cluster(weight: Weight) -> Trio {
+pub fn shipped_cluster(weight: Weight) -> Trio {
     let mut trio = Trio::new(weight, |_| {});
     let free: HashMap<u16, u16> = PORTS
         .as_flattened()

@@ -3,7 +3,7 @@
 
 mod faults;
 mod fleet;
-mod fleet_failover;
+pub mod fleet_failover;
 mod transports;
 
 use std::net::SocketAddr;
