@@ -4,6 +4,7 @@ mod cluster_power;
 mod cluster_restart;
 pub mod disk;
 mod durability;
+mod memory;
 pub mod queues;
 mod restart;
 mod stored_failovers;

@@ -1,0 +1,75 @@
+//! Ages the three nodes of `config/cluster` under a memory limit that the kernel enforces.
+//!
+//! In each round, the clients come back with new client IDs, reply topics, groups and retained
+//! topics, a backend abandons its session, and a node restarts. Each test prints its figures.
+
+mod constant;
+mod growing;
+mod load;
+mod nodes;
+
+use crate::harness::memory_limit::MIB;
+use crate::harness::permit::Weight;
+
+#[derive(Debug, Clone, Copy)]
+struct Scale {
+    weight: Weight,
+    limit_bytes: u64,
+    /// The rounds with constant live state.
+    rounds: usize,
+    /// The devices of one round. As many clients connect at a time.
+    devices: usize,
+    /// The cluster must admit this many offline sessions.
+    sessions: usize,
+    /// The operator deletes this many of them.
+    deleted: usize,
+}
+
+mod heavy {
+    use super::*;
+
+    const SMALL: Scale = Scale {
+        weight: Weight::Cluster,
+        limit_bytes: 256 * MIB,
+        rounds: 9,
+        devices: 60,
+        sessions: 900,
+        deleted: 600,
+    };
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn with_constant_live_state_memory_disk_and_start_level_off() {
+        constant::levels_off(SMALL).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn an_outgrown_cluster_refuses_more_and_survives_failures() {
+        growing::is_refused_and_survives(SMALL).await;
+    }
+}
+
+mod slow {
+    mod alone {
+        use super::super::*;
+
+        /// The chart's default pods.
+        const FULL: Scale = Scale {
+            weight: Weight::Whole,
+            limit_bytes: 1024 * MIB,
+            rounds: 24,
+            devices: 600,
+            sessions: 350_000,
+            deleted: 100_000,
+        };
+
+        #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+        async fn memory_disk_and_start_level_off_through_many_rounds() {
+            constant::levels_off(FULL).await;
+        }
+
+        #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+        async fn one_gib_holds_350_000_sessions_refuses_more_and_survives_failures() {
+            growing::is_refused_and_survives(FULL).await;
+        }
+    }
+}

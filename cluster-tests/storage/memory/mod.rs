@@ -1,0 +1,10 @@
+//! Nodes whose stored state and connections approach their memory limit.
+
+mod abandoned;
+mod ageing;
+mod buffers;
+mod cluster_abandoned;
+mod cluster_mark;
+mod cluster_return;
+mod mark;
+mod operator;
