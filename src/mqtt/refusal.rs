@@ -27,7 +27,8 @@ pub enum PublishRefusal {
     IncompletePacketMemory,
     /// An inbound `<prevented-messages>` rule matches.
     Prevented,
-    /// A shard did not confirm the message, so it is not acknowledged.
+    /// A shard did not confirm the message, or its connection ended while it waited for a
+    /// subscriber. It is not acknowledged.
     NotStored,
     /// The authorization service gave no usable answer.
     AuthorizationUnavailable,

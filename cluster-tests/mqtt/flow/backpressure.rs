@@ -1,5 +1,6 @@
 //! Publishers wait for receivers that make progress, and not for those that stall.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -7,7 +8,7 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use troupemq_mqtt::{ProtocolVersion, QoS};
 
-use super::DROPPED;
+use super::{DROPPED, acknowledged, queues, subscriber};
 use crate::harness::client::{Client, Options, publish};
 use crate::harness::config::Config;
 use crate::harness::node::Node;
@@ -15,6 +16,7 @@ use crate::harness::permit::Weight;
 use crate::harness::trio::Trio;
 use crate::harness::{SOON, wait};
 
+const NOT_STORED: &str = "troupemq_publishes_refused_total{reason=\"not-stored\"}";
 const PUBLISHERS: usize = 30;
 /// Each publisher sends this many at once. Together that is three times a queue's limit.
 const BURST: usize = 100;
@@ -160,22 +162,135 @@ async fn a_stalled_subscriber_loses_its_messages_and_the_other_gets_all() {
 #[tokio::test]
 async fn held_messages_are_routed_when_their_publisher_disconnects() {
     let node = Node::ready(Config::default());
-    let mut consumer = Client::connect(node.mqtt(), &Options::v5("consumer").manual_ack()).await;
-    consumer.subscribe("t", QoS::AtLeastOnce).await;
-    let mut publisher = Client::connect(node.mqtt(), &Options::v3("publisher")).await;
-    // More than publishers may queue without waiting, and fewer than the limit.
-    for count in 0..900 {
-        publisher
-            .start_publish(publish("t", count.to_string().as_bytes(), QoS::AtLeastOnce))
-            .await
-            .unwrap();
+    for options in [Options::v3("clean"), Options::v3("stored").persistent()] {
+        let topic = options.client_id();
+        let mut consumer = subscriber(node.mqtt(), &Options::v5("").manual_ack(), topic).await;
+        let mut publisher = Client::connect(node.mqtt(), &options).await;
+        // More than publishers may queue without waiting, and fewer than the limit.
+        send_numbers(&mut publisher, topic, 900, QoS::AtLeastOnce).await;
+        publisher.disconnect().await;
+        for count in 0..900 {
+            let message = consumer.message().await;
+            assert_eq!(message.payload, count.to_string());
+            consumer.puback(&message).await;
+        }
     }
-    publisher.disconnect().await;
-    for count in 0..900 {
-        let message = consumer.message().await;
-        assert_eq!(message.payload, count.to_string());
-        consumer.puback(&message).await;
+}
+
+async fn send_numbers(publisher: &mut Client, topic: &str, count: usize, qos: QoS) {
+    for number in 0..count {
+        let packet = publish(topic, number.to_string().as_bytes(), qos);
+        publisher.start_publish(packet).await.unwrap();
     }
+}
+
+/// A gateway reconnects while most of its messages wait for a slow worker, and resends those that
+/// were not acknowledged.
+async fn reconnect_while_held(qos: QoS, closes_first: bool) {
+    const COUNT: usize = 100;
+    let node = Node::ready(queues(
+        "<max-queue-size>20</max-queue-size><backpressure>always</backpressure>",
+    ));
+    for (options, topic, filter) in [
+        (Options::v5("clean"), "a", "a"),
+        (Options::v5("stored").persistent(), "b", "b"),
+        (Options::v5("member"), "c", "$share/g/c"),
+    ] {
+        let (kind, name) = if filter == topic {
+            ("client", options.client_id())
+        } else {
+            ("shared", filter)
+        };
+        let waiting = format!(
+            "troupemq_backpressure_waiting_publishers{{kind=\"{kind}\",receiver=\"{name}\"}}"
+        );
+        let mut worker = subscriber(node.mqtt(), &options.receive_maximum(1), filter).await;
+        let is_back = Cell::new(false);
+        let work = async {
+            let mut next = 0;
+            while next < COUNT {
+                let number: usize = worker.text().await.parse().unwrap();
+                if number >= next || qos == QoS::ExactlyOnce {
+                    assert_eq!(number, next, "{filter}");
+                    next += 1;
+                }
+                if !is_back.get() {
+                    // The worker is slow, but not stalled.
+                    tokio::time::sleep(Duration::from_millis(200)).await;
+                }
+            }
+        };
+        let send = async {
+            let options = Options::v3(topic).persistent();
+            let mut old = Client::connect(node.mqtt(), &options).await;
+            send_numbers(&mut old, topic, COUNT, qos).await;
+            old.ping().await;
+            wait::until_async("the queue is full", SOON, async || {
+                (node.metric(&waiting) > 0.0).then_some(())
+            })
+            .await;
+            let session = if closes_first {
+                old.reset()
+            } else {
+                let _next = Client::connect(node.mqtt(), &options).await;
+                while old.step(SOON).await.is_ok() {}
+                old.into_session()
+            };
+            let resumed = Client::try_resume(node.mqtt(), &options, session).await;
+            is_back.set(true);
+            acknowledged(&mut resumed.map_err(|(error, _)| error).unwrap()).await;
+        };
+        tokio::join!(work, send);
+        assert_eq!(node.metric(DROPPED), 0.0, "{filter}");
+    }
+    assert!(node.metric(NOT_STORED) > 0.0);
+}
+
+#[tokio::test]
+async fn a_takeover_acknowledges_no_held_message() {
+    reconnect_while_held(QoS::AtLeastOnce, false).await;
+}
+
+#[tokio::test]
+async fn a_takeover_keeps_no_identifier_of_a_held_message() {
+    reconnect_while_held(QoS::ExactlyOnce, false).await;
+}
+
+#[tokio::test]
+async fn a_lost_connection_pushes_no_held_message_into_a_full_queue() {
+    reconnect_while_held(QoS::AtLeastOnce, true).await;
+}
+
+#[tokio::test]
+async fn a_lost_connection_keeps_no_identifier_of_a_held_message() {
+    reconnect_while_held(QoS::ExactlyOnce, true).await;
+}
+
+#[tokio::test]
+async fn a_takeover_routes_a_held_message_with_qos_0_before_the_will() {
+    let node = Node::ready(queues("<max-queue-size>20</max-queue-size>"));
+    let _full = subscriber(node.mqtt(), &Options::v5("full").manual_ack(), "t").await;
+    let mut watcher = Client::connect(node.mqtt(), &Options::v5("watcher")).await;
+    watcher.subscribe("t", QoS::AtMostOnce).await;
+    let options = Options::v3("gateway").will("t", "will", 0);
+    let mut old = Client::connect(node.mqtt(), &options).await;
+    send_numbers(&mut old, "t", 60, QoS::AtLeastOnce).await;
+    old.publish_retained("t", b"last", QoS::AtMostOnce).await;
+    old.ping().await;
+    let _next = Client::connect(node.mqtt(), &options).await;
+    let mut routed = 0;
+    loop {
+        let text = watcher.text().await;
+        if text == "last" {
+            break;
+        }
+        assert_eq!(text, routed.to_string());
+        routed += 1;
+    }
+    assert_eq!(watcher.text().await, "will");
+    wait::until("the others are counted", SOON, || {
+        (node.metric(NOT_STORED) == f64::from(60 - routed)).then_some(())
+    });
 }
 
 #[tokio::test]

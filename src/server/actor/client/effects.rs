@@ -107,12 +107,13 @@ impl Client {
             Effect::End(end) => {
                 // Acknowledgements received before the disconnect still count.
                 self.report_progress(ctx);
-                self.route_held();
+                self.route_held_before(&end);
                 self.end(end);
             }
             Effect::Close => {
                 // An earlier effect of this run may have caused the close.
                 self.take_reports();
+                self.refuse_held();
                 self.begin_closing();
             }
         }

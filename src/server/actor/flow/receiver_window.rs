@@ -18,8 +18,8 @@ use troupemq_core::backpressure::{
 };
 
 use crate::cluster::QueueReading;
-use crate::mqtt::GroupId;
-use crate::routing::{ClientRoute, RouteState};
+use crate::mqtt::{GroupId, QoS};
+use crate::routing::{ClientRoute, Matches, RouteState};
 
 /// What this node has routed to a receiver since it last read its queue, and three flags.
 #[derive(Debug, Clone, Copy)]
@@ -259,6 +259,28 @@ impl ReceiverWindows {
             .lock()
             .get(&usage.key())
             .map(|receiver| receiver.monitor.status())
+    }
+
+    /// Whether a receiver's queue was short at its last reading.
+    pub(crate) fn wants_more(&self, receiver: ReceiverKey) -> bool {
+        self.monitors
+            .lock()
+            .get(&receiver)
+            .is_none_or(|it| it.monitor.wants_more(self.window()))
+    }
+
+    /// Counts a message that was routed without an offer.
+    pub(crate) fn count(&self, matches: &Matches, weight: u32) {
+        for found in matches
+            .clients
+            .iter()
+            .filter(|it| it.qos != QoS::AtMostOnce)
+        {
+            Usage(found.route.routed()).add(weight, false);
+        }
+        for found in matches.groups.iter().filter(|it| it.qos != QoS::AtMostOnce) {
+            Usage(&self.group(&found.group)).add(weight, false);
+        }
     }
 
     pub(crate) fn release(&self, usage: Usage<'_>, for_ms: u64) {

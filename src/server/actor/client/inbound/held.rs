@@ -7,6 +7,8 @@
 //! which keeps their order. So are those for one shared subscription with `hash_clientid`, whose
 //! order spans topics.
 
+mod ending;
+
 use std::collections::VecDeque;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -47,6 +49,8 @@ pub(super) struct Held {
     /// The backlog of each group in `HeldTopic::groups`, and the number of its topics.
     groups: AHashMap<GroupId, (ReceiverKey, usize)>,
     bytes: usize,
+    /// Set from a takeover flush on, in monotonic ms. None of the messages is routed meanwhile.
+    paused_since_ms: Option<u64>,
 }
 
 #[derive(Debug)]
@@ -277,29 +281,20 @@ impl Client {
         // After a takeover, the messages would follow those of the next connection.
         while self.holds_messages()
             && !self.has_ended()
-            && let is_flushing = self.has_takeover_flush()
-            && let is_busy = self.is_busy_storing()
+            && !self.is_busy_storing()
             && let Some(extras) = self.extras.existing()
             && let Some(held) = extras.inbound.held.as_mut()
+            && held.paused_since_ms.is_none()
         {
-            if !is_flushing {
-                if is_busy {
-                    return;
-                }
-                let mut turns = held
-                    .backlogs
-                    .iter_mut()
-                    .map(|backlog| Pin::new(&mut backlog.turn).poll(cx))
-                    .enumerate();
-                let Some((index, Poll::Ready(turn))) = turns.find(|(_, turn)| turn.is_ready())
-                else {
-                    return;
-                };
-                self.with_held(|client, held| client.take_turn(held, index, turn.unwrap_or(0)));
-            } else {
-                // The client's next connection must not overtake these messages.
-                self.route_held();
-            }
+            let mut turns = held
+                .backlogs
+                .iter_mut()
+                .map(|backlog| Pin::new(&mut backlog.turn).poll(cx))
+                .enumerate();
+            let Some((index, Poll::Ready(turn))) = turns.find(|(_, turn)| turn.is_ready()) else {
+                return;
+            };
+            self.with_held(|client, held| client.take_turn(held, index, turn.unwrap_or(0)));
             self.run_effects(ctx);
         }
     }
@@ -357,22 +352,6 @@ impl Client {
     /// backlogs at once would overload a shard.
     pub(in crate::actor::client) fn is_busy_storing(&self) -> bool {
         self.deferred.len() >= REQUESTS_MAX || self.inbound.storing_bytes > ROUTED_BYTES_MAX
-    }
-
-    /// Routes all held messages without waiting, because the client's Will or its next connection
-    /// must not overtake them.
-    pub(in crate::actor::client) fn route_held(&mut self) {
-        if self.holds_messages() {
-            self.with_held(|client, held| {
-                for (request, ..) in std::mem::take(held)
-                    .backlogs
-                    .into_iter()
-                    .flat_map(|backlog| backlog.messages)
-                {
-                    client.route_alone(&request, None);
-                }
-            });
-        }
     }
 
     /// Whether the session machine takes another packet. Held messages, and those that have passed

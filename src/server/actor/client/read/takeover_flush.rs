@@ -41,6 +41,7 @@ impl Client {
             || self.lifecycle.is_peer_gone()
         {
             if !has_input {
+                self.pause_held(ctx);
                 self.store_unconfirmed();
                 self.extras.get_mut().read.takeover_flushes.clear();
                 self.reader.flush_timer = FlushTimer::Unset;

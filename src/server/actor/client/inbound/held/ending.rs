@@ -1,0 +1,115 @@
+//! Decides what happens to held messages when their connection ends or is taken over.
+//!
+//! They cannot wait any longer, because they would follow the client's Will or the messages of its
+//! next connection. Those that backpressure admits are routed as usual. No other is acknowledged,
+//! or has its QoS 2 identifier stored.
+
+use std::time::Duration;
+
+use actix::Context;
+
+use crate::actor::client::Client;
+use crate::actor::flow::receiver_window::fraction;
+use crate::mqtt::{Message, PublishRefusal, QoS};
+use crate::session::End;
+use crate::signal::Initiator;
+
+use super::{Backlog, Held, PublishRequest};
+
+/// A connection that still exists this long after a takeover flush routes its messages again. The
+/// other CONNECT may have been refused.
+const TAKEOVER_WAIT: Duration = Duration::from_secs(5);
+
+impl Client {
+    /// Routes what may precede the client's next connection. The rest waits for the close.
+    pub(in crate::actor::client) fn pause_held(&mut self, ctx: &mut Context<Self>) {
+        if !self.holds_messages() || self.has_ended() {
+            return;
+        }
+        let since_ms = self.now.mono_ms;
+        self.with_held(|client, held| {
+            client.offer_last(held, |_, _| false);
+            held.paused_since_ms = Some(since_ms);
+        });
+        Self::after(TAKEOVER_WAIT, ctx, move |client, _| {
+            client.with_held(|_, held| _ = held.paused_since_ms.take_if(|ms| *ms == since_ms));
+        });
+        self.run_effects(ctx);
+    }
+
+    /// Routes what may precede the client's Will. A client that publishes and closes at once may
+    /// never resend, so its messages bypass backpressure, and a queue that drops one reports that.
+    pub(in crate::actor::client) fn route_held_before(&mut self, end: &End) {
+        if !self.holds_messages() {
+            return;
+        }
+        debug_assert!(self.machine.is_closed(), "no acknowledgement can follow");
+        let will_resend = end.initiator != Initiator::Client
+            && self.identity.as_ref().is_some_and(|it| it.persistent);
+        self.with_held(|client, held| {
+            client.offer_last(held, |client, backlog| {
+                let windows = &client.local.node().limits.windows;
+                !will_resend || windows.wants_more(backlog.receiver)
+            });
+        });
+    }
+
+    /// Counts the messages that are still held at the close as refused.
+    pub(in crate::actor::client) fn refuse_held(&mut self) {
+        if !self.holds_messages() {
+            return;
+        }
+        self.with_held(|client, held| {
+            let backlogs = std::mem::take(held).backlogs;
+            for _ in backlogs.iter().flat_map(|backlog| &backlog.messages) {
+                client.count_refusal(PublishRefusal::NotStored);
+            }
+        });
+    }
+
+    /// Routes each backlog ahead of other publishers, until a message must wait. Of the rest, it
+    /// routes those with QoS 0, and if the backlog `may_bypass`, all that store no identifier.
+    fn offer_last(&mut self, held: &mut Held, may_bypass: impl Fn(&Self, &Backlog) -> bool) {
+        if held.paused_since_ms.is_some() {
+            // The client's next connection may have published already.
+            return;
+        }
+        for mut backlog in std::mem::take(&mut held.backlogs) {
+            let bypasses = may_bypass(self, &backlog);
+            let mut waits = false;
+            backlog.messages.retain(|(request, bytes, _)| {
+                waits = waits || self.route_alone(request, Some((true, &[]))).is_some();
+                if waits {
+                    if request.message.qos == QoS::AtMostOnce {
+                        self.route_alone(request, None);
+                    } else if bypasses && request.receive.is_none() {
+                        self.bypass(request);
+                    } else {
+                        return true;
+                    }
+                }
+                held.remove(request, *bytes);
+                false
+            });
+            if !backlog.messages.is_empty() {
+                held.backlogs.push(backlog);
+            }
+        }
+    }
+
+    /// Routes a message without room. It counts against the windows, so that this node's other
+    /// publishers do not rely on the space that it takes.
+    fn bypass(&mut self, request: &PublishRequest) {
+        self.route_alone(request, None);
+        let message: &Message = &request.message;
+        let node = self.local.node();
+        let resources = node.resources();
+        let bytes_max = resources
+            .queue_max_bytes
+            .min(resources.memory_queue_max_bytes);
+        let weight = fraction(1, node.settings.queue.max_queue_size.into())
+            .max(fraction(message.size_bytes() as u64, bytes_max));
+        let matches = self.local.matches(self.connection.connection, message);
+        node.limits.windows.count(&matches, weight.max(1));
+    }
+}
