@@ -49,8 +49,8 @@ fn compatibility_code_is_only_re_exported() {
 #[test]
 fn no_session_is_read_through_an_accessor_that_copies_it() {
     const COPYING: &[&str] = &[
-        "state.stored_session(",
-        "state.stored_sessions(",
+        "state.session(",
+        "state.sessions(",
         ".sessions_after(",
         ".sessions_to_count(",
         ".internal_sessions(",
