@@ -285,6 +285,21 @@ impl Table {
         client_id: &str,
         incident: Incident<'_>,
     ) -> Option<AHashMap<u64, Entry>> {
+        // A full queue repeats its latest finding for each message, which changes no size or order.
+        if let Some(entry) = self.recent.get_mut(&key)
+            && let Some(latest) = entry.findings.first_mut()
+            && latest.kind == incident.kind
+            && latest.is_replicated == incident.is_replicated
+            && latest.cause == incident.cause
+            && latest
+                .subjects
+                .first()
+                .is_some_and(|subject| subject == incident.subject)
+        {
+            latest.count += incident.count;
+            latest.last_at_ms = latest.last_at_ms.max(incident.at_ms);
+            return None;
+        }
         let mut before = None;
         let new = || Entry {
             id: ShownId::of(client_id),

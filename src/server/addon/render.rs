@@ -76,6 +76,11 @@ pub fn dead(message: &Arc<Message>, now_ms: u64, settings: &AddonSettings) -> Re
 
 /// Like `record`, for a signal whose message was already rendered.
 pub fn record_rendered(metrics: &Metrics, signal: &Signal) {
+    record_all_rendered(metrics, signal, 1);
+}
+
+/// Like `record_rendered`, for `times` such signals.
+pub(super) fn record_all_rendered(metrics: &Metrics, signal: &Signal, times: usize) {
     let counts = counts(signal);
     let created = if let Signal::Dropped(dropped) = signal {
         Some(dropped::created(&dropped.receiver))
@@ -86,12 +91,13 @@ pub fn record_rendered(metrics: &Metrics, signal: &Signal) {
         metrics,
         signal,
         counts.iter().copied().chain(created.map(Count::one)),
+        times,
     );
 }
 
 /// Like `record`, for a dead, dropped or expired message whose add-on is off.
-pub(super) fn record_unpublished(metrics: &Metrics, signal: &Signal) {
-    record_counts(metrics, signal, counts(signal).iter().copied());
+pub(super) fn record_unpublished(metrics: &Metrics, signal: &Signal, times: usize) {
+    record_counts(metrics, signal, counts(signal).iter().copied(), times);
 }
 
 /// The counts that `render` returns with a message, except for that of a created `$dropped`
@@ -109,18 +115,25 @@ fn counts(signal: &Signal) -> Counts {
 /// `publish.without-matching-subscribers`, and the counter of overlong topics. Call it once per
 /// signal across the cluster.
 pub fn record(metrics: &Metrics, signal: &Signal, rendered: &Rendered) {
-    record_counts(metrics, signal, rendered.counts.iter().copied());
+    record_counts(metrics, signal, rendered.counts.iter().copied(), 1);
     if rendered.skipped == Some(Skipped::TopicTooLong) {
         metrics.own.addon_topics_too_long_total.inc();
     }
 }
 
-fn record_counts(metrics: &Metrics, signal: &Signal, counts: impl Iterator<Item = Count>) {
-    counts.for_each(|count| metrics.addon(count.counter, count.by));
-    match signal {
-        Signal::Dropped(dropped) => metrics.dropped(dropped),
-        Signal::Dead(_) => metrics.hivemq.without_matching_subscribers.inc(),
-        Signal::Expired(_) | Signal::Lifecycle(_) => {}
+fn record_counts(
+    metrics: &Metrics,
+    signal: &Signal,
+    counts: impl Iterator<Item = Count>,
+    times: usize,
+) {
+    counts.for_each(|count| metrics.addon(count.counter, count.by * times));
+    for _ in 0..times {
+        match signal {
+            Signal::Dropped(dropped) => metrics.dropped(dropped),
+            Signal::Dead(_) => metrics.hivemq.without_matching_subscribers.inc(),
+            Signal::Expired(_) | Signal::Lifecycle(_) => {}
+        }
     }
 }
 

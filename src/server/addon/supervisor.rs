@@ -15,7 +15,7 @@ use bytestring::ByteString;
 
 use super::cluster_events::ClusterEvents;
 use super::dead::{fits, is_broker_event, record_without_subscribers};
-use super::render::record_unpublished;
+use super::render::{record_all_rendered, record_unpublished};
 use super::settings::AddonSettings;
 use super::{AddonCounter, lifecycle, on_enqueued, record, record_rendered, render};
 use crate::actor::context::ServerContext;
@@ -196,6 +196,13 @@ impl Renderer for AddonRenderer {
     }
 
     fn count_without_subscribers(&self, signal: &Signal) -> bool {
+        self.count_all_without_subscribers(std::slice::from_ref(signal))
+    }
+
+    fn count_all_without_subscribers(&self, signals: &[Signal]) -> bool {
+        let Some(signal) = signals.first() else {
+            return true;
+        };
         let (namespace, is_enabled, message) = match signal {
             Signal::Dead(dead) => (Namespace::Dead, self.settings.dead, &dead.message),
             Signal::Dropped(dropped) => {
@@ -207,19 +214,21 @@ impl Renderer for AddonRenderer {
             Signal::Lifecycle(_) => return false,
         };
         if !is_enabled {
-            record_unpublished(&self.metrics, signal);
+            record_unpublished(&self.metrics, signal, signals.len());
         } else if !is_in_namespace(&message.topic, namespace) && fits([namespace], &message.topic) {
-            record_rendered(&self.metrics, signal);
+            record_all_rendered(&self.metrics, signal, signals.len());
             record_without_subscribers(
                 &self.metrics,
                 (Some(namespace), &message.topic),
-                1,
+                signals.len(),
                 &self.settings,
             );
         } else {
             return false;
         }
-        self.write(signal);
+        for signal in signals {
+            self.write(signal);
+        }
         true
     }
 

@@ -26,6 +26,12 @@ pub trait Renderer: Send + Sync + 'static {
     fn count_without_subscribers(&self, _signal: &Signal) -> bool {
         false
     }
+    /// Like `count_without_subscribers`, for signals about one message that have the same reason and
+    /// kind of receiver.
+    #[doc(hidden)]
+    fn count_all_without_subscribers(&self, _signals: &[Signal]) -> bool {
+        false
+    }
     /// Like `render`, for an outbox event that is not addressed to one member. The message is
     /// rendered once per node.
     fn render_outbox(&self, event: &OutboxEvent, now_ms: u64) -> Option<Arc<Message>>;

@@ -26,6 +26,8 @@ use crate::signal::{DropReason, Dropped, Receiver, RenderedOnce, Signal};
 const OFFLINE_RECEIVERS_MIN: usize = 32;
 /// A queue whose first message expires within this time may have room when a command reaches it.
 const EXPIRY_MARGIN_MS: u64 = 10_000;
+/// Drops that are counted together.
+const SIGNALS_MAX: usize = 256;
 
 #[derive(Default)]
 pub(super) struct Overflowing {
@@ -128,6 +130,9 @@ impl Overflowing {
         matches: &Matches,
         peers: &[NodeId],
     ) {
+        if self.is_empty() {
+            return;
+        }
         let is_forwarded = |found| {
             peers
                 .iter()
@@ -150,26 +155,50 @@ impl Overflowing {
                 message.qos,
             )),
         };
-        let is_heard = !self.is_empty() && is_report_heard(node, message);
+        let is_heard = is_report_heard(node, message);
+        let mut signals = SmallVec::<[Signal; 1]>::new();
+        let mut last_kind = None;
         for (receiver, qos) in self.receivers.iter().filter_map(missed) {
-            let signal = Signal::Dropped(Dropped {
+            let receiver = consumer::reported(receiver);
+            let kind = std::mem::discriminant(&receiver);
+            if last_kind.replace(kind).is_some_and(|last| last != kind)
+                || signals.len() == SIGNALS_MAX
+            {
+                raise(node, &mut signals, is_heard);
+            }
+            signals.push(Signal::Dropped(Dropped {
                 message: Arc::clone(message),
                 qos,
-                receiver: consumer::reported(receiver),
+                receiver,
                 reason: DropReason::ClientMessageQueueFull,
                 at_ms: self.at_ms,
                 rendered: RenderedOnce::default(),
-            });
-            // A flood of reports that nobody reads must not fill the bus, which pauses all clients.
-            if is_heard || !node.renderer.count_without_subscribers(&signal) {
-                node.signals.post(BusItem::Local(signal));
-            } else {
-                node.observers
-                    .each(|observer| observer.local_signal(&signal));
-            }
-            node.metrics.vitals.backpressure_early_drops_total.inc();
+            }));
         }
+        raise(node, &mut signals, is_heard);
     }
+}
+
+/// Reports and removes the drops of one message for one kind of receiver.
+fn raise(node: &ServerContext, signals: &mut SmallVec<[Signal; 1]>, is_heard: bool) {
+    let count = signals.len() as u64;
+    // A flood of reports that nobody reads must not fill the bus, which pauses all clients.
+    if is_heard || !node.renderer.count_all_without_subscribers(signals) {
+        for signal in signals.drain(..) {
+            node.signals.post(BusItem::Local(signal));
+        }
+    } else {
+        node.observers.each(|observer| {
+            for signal in signals.as_slice() {
+                observer.local_signal(signal);
+            }
+        });
+        signals.clear();
+    }
+    node.metrics
+        .vitals
+        .backpressure_early_drops_total
+        .inc_by(count);
 }
 
 impl ServerContext {
