@@ -11,6 +11,8 @@ use crate::telemetry::memory_use;
 const SMALL_BYTES: u64 = 1024 * 1024;
 /// The part of the memory limit that stored state leaves free.
 const RESERVE_PART: u64 = 8;
+/// What the links, logs and memtables of a node take while it catches up at full speed.
+const CATCH_UP_BYTES: u64 = 96 * 1024 * 1024;
 /// The allocator returns freed memory within this time. Until then, only the threads that share its
 /// arena can use it.
 const RELEASE_TIME: Duration = Duration::from_millis(600);
@@ -49,12 +51,19 @@ impl Turn<'_> {
     }
 }
 
+/// Whether the free memory is too small for catching up at full speed.
+pub(crate) fn is_memory_short() -> bool {
+    memory_use().is_some_and(|memory| memory.used_bytes + CATCH_UP_BYTES > memory.limit_bytes)
+}
+
 /// Whether a state of this size may stay in memory while its successor loads. The size of the
 /// successor is unknown, and it may take all memory but the reserve.
 pub(crate) fn fits_beside_snapshot(state_bytes: u64) -> bool {
     state_bytes < SMALL_BYTES
         || memory_use().is_none_or(|memory| {
-            let free_bytes = memory.limit_bytes.saturating_sub(memory.used_bytes);
+            let free_bytes = memory
+                .limit_bytes
+                .saturating_sub(memory.used_bytes + CATCH_UP_BYTES);
             state_bytes <= (memory.limit_bytes / RESERVE_PART).min(free_bytes / 2)
         })
 }

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use openraft::EntryPayload;
 use openraft::raft::AppendEntriesRequest;
@@ -16,7 +17,7 @@ use crate::raft::rpc::{Request, Response};
 use crate::raft::transfers::{LOG_INTERVAL, Shortage};
 use crate::raft::type_config::{Entry, LogId};
 use crate::replica::{NodeId, since};
-use crate::shard::install_turns::fits_beside_snapshot;
+use crate::shard::install_turns::{fits_beside_snapshot, is_memory_short};
 
 use super::{ClusterState, is_behind};
 
@@ -24,6 +25,10 @@ use super::{ClusterState, is_behind};
 const APPEND_SPARE_BYTES: u64 = 4 * 1024 * 1024;
 /// A smaller append is always taken. It may hold the acknowledgements that free space.
 const APPEND_BYTES_MIN: u64 = 64 * 1024;
+/// The rate at which a node that is short of memory takes missed entries.
+const PACED_BYTES_PER_MS: u64 = 24 * 1024;
+/// Half of the time for which a leader waits for the response to an append.
+const PACED_DELAY_MAX_MS: u64 = 1_000;
 
 #[derive(Default)]
 pub(super) struct DiskRoom {
@@ -35,6 +40,8 @@ pub(super) struct DiskRoom {
     refused_snapshot_bytes: AtomicU64,
     /// The monotonic time of the last warning.
     warned_ms: Mutex<Option<u64>>,
+    /// The monotonic time of the last response that `response_delay` has scheduled.
+    paced_until_ms: Mutex<u64>,
 }
 
 impl ClusterState {
@@ -47,6 +54,7 @@ impl ClusterState {
         request: Request,
     ) -> Response {
         let is_chunk = matches!(request, Request::SnapshotChunk { .. });
+        let mut delay = None;
         let has_room = match &request {
             // Making room can drop this replica's copy.
             Request::SnapshotOffer { .. } if group.blocks(from, &request) => {
@@ -60,7 +68,11 @@ impl ClusterState {
                 }
                 Box::pin(self.make_room(group, from, *bytes, *last_log_id)).await
             }
-            Request::Append(append) if !self.is_ready() => self.has_room_for(group, append),
+            Request::Append(append) if !self.is_ready() => {
+                let bytes = missed_bytes(append);
+                delay = self.response_delay(bytes);
+                self.has_room_for(group, bytes)
+            }
             _ => true,
         };
         if !has_room {
@@ -76,7 +88,22 @@ impl ClusterState {
         {
             Box::pin(node.report_shortage()).await;
         }
+        if let Some(delay) = delay {
+            Box::pin(tokio::time::sleep(delay)).await;
+        }
         response
+    }
+
+    /// Slows down the leaders while the buffers for missed entries may not fit in memory.
+    fn response_delay(&self, missed_bytes: u64) -> Option<Duration> {
+        if missed_bytes < APPEND_BYTES_MIN || !is_memory_short() {
+            return None;
+        }
+        let now_ms = monotonic_ms();
+        let mut until_ms = self.disk_room.paced_until_ms.lock();
+        let delay_ms = until_ms.saturating_sub(now_ms) + missed_bytes / PACED_BYTES_PER_MS;
+        *until_ms = now_ms + delay_ms.min(PACED_DELAY_MAX_MS);
+        Some(Duration::from_millis(*until_ms - now_ms))
     }
 
     /// Drops a copy that does not fit in memory beside a snapshot that ends with the entry `last`.
@@ -102,16 +129,7 @@ impl ClusterState {
 
     /// Missed entries of one group can arrive before another group has freed the space of its old
     /// copy.
-    fn has_room_for(&self, group: &Group, append: &AppendEntriesRequest<TypeConfig>) -> bool {
-        let missed = append
-            .entries
-            .iter()
-            .filter(|entry| Some(entry.log_id) <= append.leader_commit);
-        let size = |entry: &Entry| match &entry.payload {
-            EntryPayload::Normal(payload) => payload.weight().1 as u64,
-            EntryPayload::Blank | EntryPayload::Membership(_) => 0,
-        };
-        let bytes: u64 = missed.map(size).sum();
+    fn has_room_for(&self, group: &Group, bytes: u64) -> bool {
         if bytes < APPEND_BYTES_MIN || group.needs_snapshot() {
             return true;
         }
@@ -254,4 +272,17 @@ impl ClusterState {
             );
         }
     }
+}
+
+/// The size of the entries that were committed without this replica.
+fn missed_bytes(append: &AppendEntriesRequest<TypeConfig>) -> u64 {
+    let missed = append
+        .entries
+        .iter()
+        .filter(|entry| Some(entry.log_id) <= append.leader_commit);
+    let size = |entry: &Entry| match &entry.payload {
+        EntryPayload::Normal(payload) => payload.weight().1 as u64,
+        EntryPayload::Blank | EntryPayload::Membership(_) => 0,
+    };
+    missed.map(size).sum()
 }

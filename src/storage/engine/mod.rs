@@ -371,6 +371,20 @@ fn flush_within(
     for keyspace in keyspaces {
         keyspace.rotate_memtable()?;
     }
+    await_sealed_within(db, keyspaces, timeout)
+}
+
+/// Waits at most `FLUSH_WAIT_MAX` until a keyspace's full memtables are written. The engine itself
+/// lets four of them wait in memory.
+pub(super) fn await_sealed(db: &Database, keyspace: &Keyspace) -> Result<(), fjall::Error> {
+    await_sealed_within(db, std::slice::from_ref(keyspace), FLUSH_WAIT_MAX).map(drop)
+}
+
+fn await_sealed_within(
+    db: &Database,
+    keyspaces: &[Keyspace],
+    timeout: Duration,
+) -> Result<bool, fjall::Error> {
     let began = Instant::now();
     let mut polls = 0_u32;
     while keyspaces

@@ -204,7 +204,10 @@ impl Incoming for FileIncoming {
             .iter()
             .for_each(|(key, value)| edit.set(key, Some(value)));
         edit.add_received(&messages)?;
-        edit.commit()
+        edit.commit()?;
+        let (engine, keyspace) = self.engine()?;
+        engine::await_sealed(&engine.db, &keyspace)
+            .map_err(|error| shared.engine_error("memtables", error))
     }
 
     fn reads(&self) -> Arc<dyn Reads> {
