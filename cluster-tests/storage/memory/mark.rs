@@ -162,11 +162,26 @@ async fn growth_and_backlogs_end_before_the_limit_and_known_devices_keep_working
             .await;
         grown += usize::from(!code.is_error());
     }
-    // Queues still get a sixteenth of the memory.
+    // Queues still get a sixteenth of the memory. Such bursts must wait, and not be stored at once.
+    let mut senders = Vec::new();
+    for number in 0..20 {
+        let options = Options::v5(&format!("sender {number}"));
+        senders.push(Client::connect(node.mqtt(), &options).await);
+    }
     for round in 0.. {
-        assert!(round < 5_000, "no broadcast is refused");
-        let code = publisher.publish("all", b"news", AtLeastOnce).await;
-        if code == QuotaExceeded && counted(&node, "queues") >= LIMIT / 16 {
+        assert!(round < 100, "no broadcast is refused");
+        let mut sent = Vec::new();
+        for index in (0..senders.len()).cycle().take(200) {
+            let id = senders[index]
+                .start_publish(publish("all", b"news", AtLeastOnce))
+                .await;
+            sent.push((index, id.unwrap().unwrap()));
+        }
+        let mut is_refused = false;
+        for (index, id) in sent {
+            is_refused |= senders[index].acknowledgement(id).await.unwrap() == QuotaExceeded;
+        }
+        if is_refused && counted(&node, "queues") >= LIMIT / 16 {
             break;
         }
     }

@@ -381,7 +381,11 @@ mod tests {
     fn only_refusals_over_tls_have_a_rate() {
         for (is_tls, expected) in [(true, [REFUSALS_MAX, 50]), (false, [20_000, 20_000])] {
             let admission = ConnectLimiter::new("l".to_owned(), None, is_tls);
-            let answered = |now| (0..20_000).filter_map(|_| admission.refusal(now)).count();
+            let answered = |now| {
+                (0..20_000)
+                    .filter_map(|_| admission.refusal(now, RATE_EXCEEDED, REFUSALS_MAX))
+                    .count()
+            };
             assert_eq!([0, 1].map(Duration::from_secs).map(answered), expected);
         }
     }
@@ -398,7 +402,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_stalled_handshake_releases_its_refusal_permit() {
         let admission = ConnectLimiter::new("l".to_owned(), None, true);
-        let refusal = admission.refusal(Duration::ZERO).unwrap();
+        let refusal = admission
+            .refusal(Duration::ZERO, RATE_EXCEEDED, REFUSALS_MAX)
+            .unwrap();
         let stalled = refusal.send(std::future::pending());
         tokio::time::timeout(2 * REFUSAL_TIMEOUT, stalled)
             .await
@@ -412,11 +418,14 @@ mod tests {
         let began = tokio::time::Instant::now();
         let opened = &AtomicUsize::new(0);
         let storm = (0..4 * ANSWERS_MAX).map(|_| {
-            admission.refusal(Duration::ZERO).unwrap().send(async move {
-                opened.fetch_add(1, Ordering::Relaxed);
-                tokio::time::sleep(Duration::from_secs(1)).await;
-                None
-            })
+            admission
+                .refusal(Duration::ZERO, RATE_EXCEEDED, REFUSALS_MAX)
+                .unwrap()
+                .send(async move {
+                    opened.fetch_add(1, Ordering::Relaxed);
+                    tokio::time::sleep(Duration::from_secs(1)).await;
+                    None
+                })
         });
         futures_util::future::join_all(storm).await;
         assert_eq!(opened.load(Ordering::Relaxed), 4 * ANSWERS_MAX);

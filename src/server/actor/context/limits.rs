@@ -9,6 +9,7 @@ use tokio::sync::Semaphore;
 use super::memory::Memory;
 use super::resources::Resources;
 use super::{NodeSettings, ServerContext};
+use crate::actor::flow::broadcasts::Broadcasts;
 use crate::actor::flow::memory_room::MemoryRoom;
 use crate::actor::flow::receiver_window::{ReceiverWindows, Usage};
 use crate::actor::flow::tenant_pending::TenantPending;
@@ -32,6 +33,7 @@ pub(crate) struct NodeLimits {
     resources: Resources,
     memory: Memory,
     memory_room: MemoryRoom,
+    pub(crate) broadcasts: Arc<Broadcasts>,
     pub(crate) windows: ReceiverWindows,
     pub(crate) tenant_pending: TenantPending,
     pub(crate) hub_pressure: Arc<InboxPressure>,
@@ -45,6 +47,7 @@ impl NodeLimits {
             resources,
             memory: Memory::new(settings, &resources),
             memory_room: MemoryRoom::new(metrics.memory.refusals_total.clone()),
+            broadcasts: Arc::default(),
             windows: ReceiverWindows::default(),
             tenant_pending: TenantPending::default(),
             hub_pressure: Arc::new(InboxPressure::new(resources.arbiter_share(HUB_ITEMS_MAX))),

@@ -17,7 +17,7 @@ use tokio::time::Instant;
 
 use crate::cluster::Cluster;
 use crate::mqtt::Message;
-use crate::replica::ShardId;
+use crate::replica::{Position, ShardId};
 
 /// Publisher and topic.
 type Key = (ByteString, ByteString);
@@ -108,19 +108,30 @@ impl PendingRetain {
     /// Waits until the local replica shows that the topic's shard has consumed the message from the
     /// outbox of `source`.
     pub async fn until_consumed(self, cluster: Cluster, source: ShardId, topic_shard: ShardId) {
-        let until = Instant::now() + WAIT_MAX;
         let (publisher, topic) = &self.key;
         let position = cluster.read(source, |state| state.to_retain_position(publisher, topic));
         let Some(position) = position.flatten() else {
             return;
         };
-        let mut interval = POLL_INTERVAL_MIN;
-        while Instant::now() < until
-            && cluster.read(topic_shard, |state| state.taken(source) < position) == Some(true)
-        {
-            tokio::time::sleep(interval).await;
-            interval = (interval * 2).min(POLL_INTERVAL_MAX);
-        }
+        until_taken(&cluster, source, position, topic_shard).await;
+    }
+}
+
+/// Waits until the local replica of `shard` has consumed the outbox of `source` up to `position`,
+/// or for `WAIT_MAX`.
+pub(crate) async fn until_taken(
+    cluster: &Cluster,
+    source: ShardId,
+    position: Position,
+    shard: ShardId,
+) {
+    let until = Instant::now() + WAIT_MAX;
+    let mut interval = POLL_INTERVAL_MIN;
+    while Instant::now() < until
+        && cluster.read(shard, |state| state.taken(source) < position) == Some(true)
+    {
+        tokio::time::sleep(interval).await;
+        interval = (interval * 2).min(POLL_INTERVAL_MAX);
     }
 }
 

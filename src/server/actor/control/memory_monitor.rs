@@ -22,6 +22,8 @@ const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 const REPORT_INTERVAL_MS: u64 = 1_000;
 /// A lower level is logged once it has lasted this long, because each connection moves the count.
 const SETTLE_MS: u64 = 5_000;
+/// Broadcasts that are not stored yet get this part of the memory budget.
+const BROADCAST_PARTS: u64 = 8;
 
 struct Monitor {
     node: Arc<ServerContext>,
@@ -67,6 +69,10 @@ impl Monitor {
         let room = node.memory_room();
         room.sample((node.id(), status), &peers, mono_ms);
         node.fit_buffers(room.spare_bytes());
+        // Every node holds the broadcasts of all nodes.
+        node.limits
+            .broadcasts
+            .set_max(node.buffer_share(BROADCAST_PARTS) / (peers.len() + 1));
         self.set_gauges(&status);
         self.log(&status, mono_ms);
         self.report(&status, &peers, mono_ms);

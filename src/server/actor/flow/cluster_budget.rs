@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
+use super::broadcasts::Permit;
 use super::tenant_pending::TenantCharge;
 use crate::replica::NodeId;
 
@@ -50,6 +51,7 @@ pub struct Charge {
     /// Much of the share is in use, so the publisher should be slowed.
     pub should_slow: bool,
     pub(crate) tenant: Option<Box<TenantCharge>>,
+    pub(crate) broadcast: Option<Box<Permit>>,
 }
 
 #[derive(Debug)]
@@ -138,6 +140,7 @@ impl<R: Copy, const KINDS: usize> ClusterBudget<R, KINDS> {
             other: None,
             should_slow: before > slow_above,
             tenant: None,
+            broadcast: None,
         })
     }
 

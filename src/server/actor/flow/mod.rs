@@ -1,6 +1,7 @@
 //! Backpressure: receiver windows, peer streams, credits, bandwidth throttling, event-loop lag and
 //! the read budget. Also the retained values that each subscriber was sent.
 
+pub(crate) mod broadcasts;
 mod cluster_budget;
 pub mod credits;
 pub mod disk_budget;

@@ -147,6 +147,10 @@ pub(crate) fn admit<'a>(
     let Some(cluster) = node.cluster() else {
         return Admission::Refuse(Refusal::NoCluster);
     };
+    let broadcast = match memory::admit_broadcast(node, message, matches, request.offer) {
+        Ok(permit) => permit,
+        Err(wait) => return Admission::Wait(wait),
+    };
     let mut overflowing = match request
         .offer
         .map(|offer| backpressure::check(offer, message, matches, request.exchange.is_some()))
@@ -158,7 +162,13 @@ pub(crate) fn admit<'a>(
     if request.exchange.is_none() {
         overflowing.add_full_offline(node, cluster, message, matches);
     }
-    match reserve(node, cluster, message, matches, request, &overflowing) {
+    let reserved = if broadcast.as_ref().is_some_and(|permit| permit.is_overrun) {
+        node.metrics.memory.refusals_total.inc();
+        Err(Refusal::QueueMemory)
+    } else {
+        reserve(node, cluster, message, matches, request, &overflowing)
+    };
+    let mut admission = match reserved {
         Ok(reservations) => Admission::Accept(Reservations {
             overflowing,
             ..reservations
@@ -174,7 +184,14 @@ pub(crate) fn admit<'a>(
             Some(Storage::Queues) => accept_without_queues(node, cluster, message, matches, limit),
             None => refuse(node, message, matches, request, limit),
         },
+    };
+    if let Admission::Accept(Reservations {
+        disk: Some(charge), ..
+    }) = &mut admission
+    {
+        charge.broadcast = broadcast;
     }
+    admission
 }
 
 fn is_resend(node: &ServerContext, cluster: &Cluster, request: Request<'_>) -> bool {

@@ -4,14 +4,20 @@ use std::sync::Arc;
 
 use bytestring::ByteString;
 
+use super::backpressure::Offer;
+use super::is_stored_for;
 use crate::actor::context::ServerContext;
+use crate::actor::context::retain_order::until_taken;
+use crate::actor::flow::broadcasts::{Permit, QUEUES_MIN};
 use crate::actor::flow::disk_budget::Charge;
 use crate::actor::flow::memory_room::{Need, ORDINARY_BYTES};
+use crate::actor::flow::receiver_window::Wait;
 use crate::actor::mailbox::clock;
 use crate::cluster::Cluster;
-use crate::mqtt::{GroupId, Message};
+use crate::mqtt::{GroupId, Message, QoS};
 use crate::replica::footprint::{ENTRY_BYTES, retained_bytes};
-use crate::replica::{Target, consumer};
+use crate::replica::{ShardId, State, Target, consumer};
+use crate::routing::Matches;
 use crate::signal::shortage::Shortage;
 use crate::signal::{DropReason, Dropped, Receiver, RenderedOnce};
 
@@ -56,6 +62,38 @@ impl Owner<'_> {
         } else {
             Need::Backlog
         })
+    }
+}
+
+/// Makes a broadcast wait for earlier ones. Any other message needs no permit.
+#[inline]
+pub(super) fn admit_broadcast(
+    node: &ServerContext,
+    message: &Message,
+    matches: &Matches,
+    offer: Option<Offer<'_>>,
+) -> Result<Option<Box<Permit>>, Wait> {
+    if matches.clients.len() + matches.groups.len() < QUEUES_MIN || message.qos == QoS::AtMostOnce {
+        return Ok(None);
+    }
+    let sessions = matches
+        .clients
+        .iter()
+        .filter(|found| is_stored_for(message, found));
+    let queues = sessions.count() + matches.groups.len();
+    let has_turn = offer.map(|offer| offer.has_turn);
+    (queues >= QUEUES_MIN)
+        .then(|| node.limits.broadcasts.admit(queues, has_turn).map(Box::new))
+        .transpose()
+}
+
+/// Keeps the charge of a broadcast in the outbox of `source` until all shards have queued it.
+pub(super) async fn keep_until_queued(_charge: Charge, cluster: Cluster, source: ShardId) {
+    let (position, _) = cluster
+        .read(source, State::outbox_bounds)
+        .unwrap_or_default();
+    for shard in (0..cluster.shards()).map(ShardId) {
+        until_taken(&cluster, source, position, shard).await;
     }
 }
 

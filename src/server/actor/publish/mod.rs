@@ -193,7 +193,7 @@ pub(crate) fn route_via_outbox(
     }
     let Reservations {
         cluster,
-        disk: charge,
+        disk: mut charge,
         retained: reserved,
         ..
     } = reservations;
@@ -233,6 +233,13 @@ pub(crate) fn route_via_outbox(
         let outcome = submitted.await;
         // From now on the message is counted in the outbox.
         drop(reserved);
+        if let Some(charge) = charge.take_if(|charge| charge.broadcast.is_some()) {
+            tokio::spawn(memory::keep_until_queued(
+                charge,
+                topic_cluster.clone(),
+                shard,
+            ));
+        }
         if let Some(pending) = pending {
             let topic_shard = node.shard_of(&message.topic);
             tokio::spawn(pending.until_consumed(topic_cluster, shard, topic_shard));

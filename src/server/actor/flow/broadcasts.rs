@@ -1,0 +1,133 @@
+//! Bounds the memory of broadcasts that are on their way into stored queues.
+//!
+//! A small message for thousands of queues takes megabytes on every node: in its commands, its
+//! unwritten entries and its reports. Such messages wait for each other, and others pass them.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU32;
+
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+
+use super::receiver_window::{Usage, Wait};
+
+/// A message for this many stored queues is a broadcast.
+pub(crate) const QUEUES_MIN: usize = 128;
+/// What one copy takes until it is written.
+const COPY_BYTES: usize = 512;
+const OVERRUN_FACTOR: usize = 4;
+
+/// The broadcasts that this node has admitted, and those that wait.
+#[derive(Debug, Default)]
+pub(crate) struct Broadcasts {
+    state: Mutex<State>,
+    /// Its address identifies this wait among those for receivers.
+    key: AtomicU32,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    bytes: usize,
+    /// `None` until the memory has been sampled. The last broadcast may exceed it.
+    max_bytes: Option<usize>,
+    /// Each publisher, with the bytes of its next broadcast.
+    waiting: VecDeque<(oneshot::Sender<u32>, usize)>,
+}
+
+/// Counts a broadcast until it is dropped.
+#[derive(Debug)]
+pub(crate) struct Permit {
+    broadcasts: Arc<Broadcasts>,
+    bytes: usize,
+    /// The broadcast could not wait, and is so far beyond the limit that it must be refused.
+    pub(crate) is_overrun: bool,
+}
+
+impl Broadcasts {
+    /// Admits a message for this many queues. `has_turn` is `None` if it cannot wait.
+    pub(crate) fn admit(
+        self: &Arc<Self>,
+        queues: usize,
+        has_turn: Option<bool>,
+    ) -> Result<Permit, Wait> {
+        let bytes = queues * COPY_BYTES;
+        let mut state = self.state.lock();
+        if let Some(has_turn) = has_turn
+            && !(state.has_room(0) && (has_turn || state.waiting.is_empty()))
+        {
+            let (resume, turn) = oneshot::channel();
+            state.waiting.push_back((resume, bytes));
+            return Err(Wait {
+                receiver: Usage(&self.key).key(),
+                turn,
+                place: 0,
+                backlog_len: Arc::default(),
+                delayed: Vec::new(),
+            });
+        }
+        let is_overrun = state
+            .max_bytes
+            .is_some_and(|max| state.bytes / OVERRUN_FACTOR > max);
+        state.bytes += bytes;
+        Ok(Permit {
+            broadcasts: Arc::clone(self),
+            bytes,
+            is_overrun,
+        })
+    }
+
+    /// Call it regularly: it also passes on the turn of a publisher that has not used it.
+    pub(crate) fn set_max(&self, max_bytes: usize) {
+        let mut state = self.state.lock();
+        state.max_bytes = Some(max_bytes);
+        state.resume();
+    }
+}
+
+impl State {
+    fn has_room(&self, promised_bytes: usize) -> bool {
+        self.max_bytes
+            .is_none_or(|max| self.bytes + promised_bytes <= max)
+    }
+
+    fn resume(&mut self) {
+        let mut promised_bytes = 0;
+        while self.has_room(promised_bytes)
+            && let Some((resume, bytes)) = self.waiting.pop_front()
+        {
+            if resume.send(1).is_ok() {
+                promised_bytes += bytes;
+            }
+        }
+    }
+}
+
+impl Drop for Permit {
+    fn drop(&mut self) {
+        let mut state = self.broadcasts.state.lock();
+        state.bytes -= self.bytes;
+        state.resume();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn broadcasts_above_the_limit_pass_one_at_a_time_in_order() {
+        let broadcasts = Arc::<Broadcasts>::default();
+        broadcasts.set_max(COPY_BYTES);
+        let offer = |has_turn| broadcasts.admit(1_000, Some(has_turn));
+        let first = offer(false).unwrap();
+        let [gone, mut second, mut third] = [(); 3].map(|()| offer(false).unwrap_err().turn);
+        assert!(!first.is_overrun && broadcasts.admit(1_000, None).unwrap().is_overrun);
+        drop((gone, first));
+        assert!(second.try_recv().is_ok() && third.try_recv().is_err());
+        assert!(offer(false).is_err(), "a newcomer waits behind the others");
+        // The second publisher does not use its turn.
+        broadcasts.set_max(COPY_BYTES);
+        assert!(third.try_recv().is_ok() && offer(true).is_ok());
+    }
+}
