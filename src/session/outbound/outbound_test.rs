@@ -334,10 +334,12 @@ fn a_resumed_release_sends_pubrel_and_awaits_pubcomp() {
     );
     assert_eq!(rig.machine.send_quota(), 49);
     assert_eq!(
-        rig.deliver(delivery(Q1, queue(3))),
+        rig.deliver(delivery(Q2, queue(3))),
         (false, vec![]),
         "the identifier is in use"
     );
+    assert_eq!(sent_id(&mut rig, delivery(Q1, queue(3))), 65_533);
+    assert_eq!(rig.packet(puback(65_533)), [completed(queue(3))]);
     assert_eq!(rig.packet(pubcomp(3)), [completed(queue(32_770))]);
     assert_eq!(rig.machine.send_quota(), 50);
 }
