@@ -319,8 +319,8 @@ fn an_interrupt_ends_a_scenario_with_partial_results() {
 fn clients_go_on_at_the_next_node_and_nothing_acknowledged_is_lost() {
     let mut trio = Trio::ready(Weight::Cluster);
     let servers: Vec<String> = trio.all_mqtt().iter().map(ToString::to_string).collect();
-    let arguments =
-        "failover --pairs 6 --rate 200 --qos 2 --warm-up 500ms --duration 10m --drain 15s";
+    let arguments = "failover --pairs 6 --rate 200 --qos 2 --warm-up 0 --duration 10m --drain 15s";
+    let started = std::time::Instant::now();
     let mut command = Command::new(program());
     command
         .arg("bench")
@@ -372,16 +372,25 @@ fn clients_go_on_at_the_next_node_and_nothing_acknowledged_is_lost() {
         json["times_ms"]["reconnect"]["count"],
         figure(&json, "connections_lost")
     );
+    // A client gets nothing while it reconnects, and both publishers and subscribers reconnected.
+    let times = &json["times_ms"];
+    let ms = |name: &str, key: &str| times[name][key].as_f64().expect("a time");
+    let gaps = ["publisher_gap", "subscriber_gap"].map(|name| ms(name, "max"));
     assert!(
-        json["times_ms"]["publisher_gap"]["max"].as_f64().unwrap() > 50.0,
-        "{}",
-        json["times_ms"]
+        gaps[0].max(gaps[1]) >= ms("reconnect", "max")
+            && gaps[0].min(gaps[1]) >= ms("reconnect", "min"),
+        "{times}"
     );
     assert_eq!(
         failures(&json, "connections lost", ""),
         figure(&json, "connections_lost")
     );
-    assert!(figure(&json, "gap_start_s") >= 0.5, "{}", json["figures"]);
+    let start_s = figure(&json, "gap_start_s");
+    assert!(
+        start_s > 0.0 && start_s + gaps[1] / 1000.0 < started.elapsed().as_secs_f64(),
+        "the gap lies within the run: {}",
+        json["figures"]
+    );
 }
 
 #[test]
