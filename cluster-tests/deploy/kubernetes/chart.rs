@@ -116,6 +116,10 @@ fn values_that_cannot_work_are_refused_with_a_message_that_helps() {
             "{memoryMark: 60%, extraConfig: '<resources><memory-mark>1GB</memory-mark></resources>'}",
             "memoryMark and <resources><memory-mark> in extraConfig are mutually exclusive",
         ),
+        (
+            "{queueGracePeriodSeconds: 60, extraConfig: '<mqtt><queued-messages><grace-period>5</grace-period></queued-messages></mqtt>'}",
+            "queueGracePeriodSeconds and <grace-period> in extraConfig are mutually exclusive",
+        ),
         ("fullnameOverride: Broker", "at '/fullnameOverride'"),
         ("authentication: {user: 'a<b'}", "at '/authentication/user'"),
         (

@@ -182,34 +182,36 @@ fn an_upgrade_checks_a_changed_configuration_first() {
 }
 
 #[test]
-fn the_grace_period_joins_the_extra_configuration_unless_that_limits_the_queues() {
+fn the_grace_period_joins_the_extra_configuration_unless_that_has_one() {
     let Some(tools) = tools("the grace period") else {
         return;
     };
     let _permit = acquire(Weight::Node);
     let queues = |inside: &str| format!("<mqtt><queued-messages>{inside}</queued-messages></mqtt>");
+    let longer = queues("<max-queue-size>5000</max-queue-size>");
     let cases = [
-        ("<!-- <mqtt> -->".to_owned(), true),
-        ("<mqtt><keep-alive/></mqtt>".to_owned(), true),
-        (queues("<strategy>reject</strategy>"), true),
-        (queues("<max-queue-size>5</max-queue-size>"), false),
-        (queues("<grace-period>0</grace-period>"), false),
+        ("0", "<!-- <mqtt> -->".to_owned(), 0),
+        ("null", "<mqtt/>".to_owned(), 300),
+        ("300", "<mqtt><keep-alive/></mqtt>".to_owned(), 300),
+        ("300", "<mqtt><queued-messages/></mqtt>".to_owned(), 300),
+        ("600", longer, 600),
+        ("300", queues("<grace-period>0</grace-period>"), 0),
     ]
-    .map(|(extra, has_default)| (format!("extraConfig: '{extra}'"), has_default));
+    .map(|(value, extra, seconds)| {
+        let values = format!("{{queueGracePeriodSeconds: {value}, extraConfig: '{extra}'}}");
+        (values, format!("<grace-period>{seconds}<"))
+    });
     let rendered = upgrades(
         &tools,
         &cases
             .each_ref()
             .map(|(values, _)| (&[][..], values.as_str())),
     );
-    for ((values, has_default), manifest) in cases.iter().zip(&rendered) {
+    for ((values, expected), manifest) in cases.iter().zip(&rendered) {
         let config = manifest.config();
-        assert_eq!(config.matches("</mqtt>").count(), 1, "{values}");
-        assert_eq!(
-            config.contains("<grace-period>300<"),
-            *has_default,
-            "{values}"
-        );
+        for text in ["</mqtt>", "</grace-period>", expected] {
+            assert_eq!(config.matches(text).count(), 1, "{text} with {values}");
+        }
     }
 }
 

@@ -427,6 +427,10 @@ backups:
   # -- The number of scheduled backups to keep. All of them can be on one volume.
   keep: 7
 
+# -- Seconds that a subscriber may be away while its queue grows beyond max-queue-size. With 0, that
+# limit always applies. See docs/queues.md.
+queueGracePeriodSeconds: 300
+
 # -- Extra elements inside <hivemq> in config.xml; see docs/configuration.md. Do not repeat sections
 # that the chart writes: listeners, http, prometheus, health-api, cluster, security/authentication,
 # shutdown, persistence, mqtt-addons, and those of the services enabled above. ${NAME} expands to a

@@ -110,12 +110,22 @@ with your own users or authenticators, so those get the minimum.
 {{- end -}}
 {{- end -}}
 
-{{/* A file can have only one <mqtt>. So that of extraConfig gets the grace period, unless it sets one or a queue length. */}}
+{{/* `helm upgrade --reuse-values` from an older chart has no such value. */}}
+{{- define "troupemq.queueGracePeriod" -}}
+{{- $seconds := .Values.queueGracePeriodSeconds -}}
+{{- kindIs "invalid" $seconds | ternary 300 $seconds | int -}}
+{{- end -}}
+
+{{/* A file can have only one <mqtt>. So that of extraConfig gets the grace period, unless it sets one. */}}
 {{- define "troupemq.extraConfig" -}}
-{{- $text := include "troupemq.extraWithResources" . -}}
+{{- $text := regexReplaceAll `<(mqtt|queued-messages)\s*/>` (include "troupemq.extraWithResources" .) "<${1}></${1}>" -}}
 {{- $queues := regexFind `(?s)<queued-messages\s*(/>|>.*?</queued-messages)` (include "troupemq.extraElements" .) -}}
-{{- $grace := "<grace-period>300</grace-period>" -}}
-{{- if regexMatch `<(grace-period|max-queue-size)\b` $queues -}}
+{{- $seconds := include "troupemq.queueGracePeriod" . -}}
+{{- $grace := printf "<grace-period>%s</grace-period>" $seconds -}}
+{{- if regexMatch `<grace-period\b` $queues -}}
+{{- if ne $seconds "300" -}}
+{{- fail "queueGracePeriodSeconds and <grace-period> in extraConfig are mutually exclusive: set only one" -}}
+{{- end -}}
 {{- $text -}}
 {{- else if $queues -}}
 {{- regexReplaceAll `<queued-messages\s*>` $text (printf "<queued-messages>%s" $grace) -}}
@@ -299,7 +309,7 @@ with your own users or authenticators, so those get the minimum.
     <mqtt>
         <queued-messages>
             <!-- A subscriber that returns within this many seconds finds all its messages. -->
-            <grace-period>300</grace-period>
+            <grace-period>{{ include "troupemq.queueGracePeriod" . }}</grace-period>
         </queued-messages>
     </mqtt>
     {{- end }}
