@@ -197,7 +197,7 @@ pub fn watcher(run: &mut Run<'_>) -> Result<(), Failure> {
                     flooding.join().unwrap()
                 })
             };
-            // This run uses up the watcher's grace.
+            // In this run, publishers stop waiting for the watcher.
             let mut sums = [0.0; 2];
             let mut lost = measure(true, "2")?.1;
             for is_watched in [true, false, false, true]

@@ -24,6 +24,9 @@ const READY_WITHIN: Duration = Duration::from_secs(60);
 const HTTP_TIMEOUT: Duration = Duration::from_secs(3);
 const POLL: Duration = Duration::from_millis(20);
 
+/// The grace period that we ship.
+pub const GRACE_PERIOD_S: u32 = 300;
+
 /// Three nodes, or one if the `Shape` says so.
 pub struct Trio {
     pub nodes: Vec<Node>,

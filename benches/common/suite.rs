@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use super::Failure;
 use super::environment::{self, Program, Scenes};
-use super::nodes::{Shape, Trio};
+use super::nodes::{GRACE_PERIOD_S, Shape, Trio};
 use super::report::Report;
 
 /// The features of the broker that Cargo builds with the runner.
@@ -204,6 +204,7 @@ impl Run<'_> {
             &Shape {
                 nodes: self.nodes,
                 queue_max,
+                grace_period_s: Some(GRACE_PERIOD_S),
                 more,
                 ..Shape::default()
             },

@@ -17,13 +17,12 @@ use super::watch::Stage;
 use crate::Failure;
 use crate::common::environment::Program;
 use crate::common::keystore;
-use crate::common::nodes::{Shape, Trio, free_address};
+use crate::common::nodes::{GRACE_PERIOD_S, Shape, Trio, free_address};
 use crate::common::process::output;
 
 const GENERATE: &str = "--generate-passwords";
 const BUILT_IN_USERS: &str = "<security><authentication><built-in/></authentication></security>";
-/// These two are what `troupemq init` writes.
-const GRACE_PERIOD_S: u32 = 300;
+/// This is what `troupemq init` writes, besides the grace period.
 const RECOMMENDED: &str = "<security>
         <authentication><built-in/></authentication>
         <session-ownership><enabled>true</enabled></session-ownership>
