@@ -534,7 +534,8 @@ const EXAMPLE: &str = "\
       <node><host>10.0.0.3</host><port>7000</port></node>
     </static>
   </discovery>
-</cluster>";
+</cluster>
+<mqtt><queued-messages><grace-period>300</grace-period></queued-messages></mqtt>";
 
 const MISTAKES: &[&str] = &[
     "<cluster><enabled>true</enabled><node-name>a</node-name><secret>0123456789abcdef</secret></cluster>",

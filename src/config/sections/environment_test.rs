@@ -18,7 +18,8 @@ fn file(extra: &str) -> String {
 fn cluster(transport: &str) -> String {
     file(&format!(
         "<cluster><enabled>true</enabled><node-name>n1</node-name><secret>0123456789abcdef</secret>{transport}\
-         <expected-nodes>3</expected-nodes><discovery><extension><address>nodes</address></extension></discovery></cluster>"
+         <expected-nodes>3</expected-nodes><discovery><extension><address>nodes</address></extension></discovery></cluster>\
+         <mqtt><queued-messages><grace-period>300</grace-period></queued-messages></mqtt>"
     ))
 }
 

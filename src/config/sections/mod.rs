@@ -67,7 +67,7 @@ pub(crate) fn all() -> Vec<Section> {
 pub(crate) fn read(root: &View<'_>) -> Settings {
     environment::report_ignored(root);
     let listeners = listeners::read(root);
-    Settings {
+    let settings = Settings {
         http: http::read(root),
         security: security::read(root, &listeners),
         cluster: cluster::read(&root.at("cluster")),
@@ -80,7 +80,11 @@ pub(crate) fn read(root: &View<'_>) -> Settings {
         // `declared` reads these from a separate file.
         declared_shared_subscriptions: Vec::new(),
         listeners,
+    };
+    if settings.cluster.enabled {
+        mqtt::advise_grace_period(&root.at("mqtt"));
     }
+    settings
 }
 
 #[cfg(test)]

@@ -74,6 +74,7 @@ pub(crate) const GRACE_PERIOD: &str = "queued-messages/grace-period";
 pub(crate) const MAX_IN_FLIGHT: &str = "queued-messages/max-in-flight";
 const MAX_IN_FLIGHT_ABSENT: &str = "50, or a larger Receive Maximum up to the queue limit";
 pub(crate) const MEMBER_WAIT: &str = "shared-subscriptions/member-wait";
+/// Without a grace period.
 pub(crate) const MEMBER_WAIT_DEFAULT_S: u32 = 60;
 pub(crate) const BACKPRESSURE_MODES: &[(&str, Backpressure); 3] = &[
     ("auto", Backpressure::Auto),
@@ -266,9 +267,9 @@ fn messaging_rules() -> Vec<Rule> {
             MEMBER_WAIT,
             0..=86_400,
             "How long a shared subscription [keeps its queue](shared-subscriptions.md#when-a-shared-subscription-ends) \
-             after a member has gone without sending UNSUBSCRIBE or DISCONNECT. With 0, it does not wait.",
+             after a member has gone without sending UNSUBSCRIBE. With 0, it does not wait.",
         )
-        .default(MEMBER_WAIT_DEFAULT_S)
+        .if_absent("the grace period, or 60 without one")
         .unit("s")
         // `Settings` lacks this value, so nodes cannot compare it.
         .per_node()
@@ -384,6 +385,17 @@ pub(super) fn read(mqtt: &View<'_>) -> MqttSettings {
         retained_bytes_max: mqtt.get("retained-messages/max-bytes"),
         max_queue_size: mqtt.get("queued-messages/max-queue-size"),
         discard_oldest: mqtt.choice("queued-messages/strategy", DISCARD_OLDEST),
+    }
+}
+
+/// A file without the setting keeps HiveMQ's meaning, so this only warns.
+pub(super) fn advise_grace_period(mqtt: &View<'_>) {
+    let grace_period = mqtt.at(GRACE_PERIOD);
+    if !grace_period.exists() {
+        grace_period.warning(
+            "not set, so a queue can drop acknowledged messages while its subscriber reconnects after a failover; \
+             add <grace-period>300</grace-period> on all nodes, or set it to 0 to keep the queues' limits strict",
+        );
     }
 }
 

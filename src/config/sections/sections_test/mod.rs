@@ -18,6 +18,9 @@ mod reports;
 mod tls;
 mod topic_access;
 
+const GRACE_PERIOD: &str =
+    "<mqtt><queued-messages><grace-period>300</grace-period></queued-messages></mqtt>";
+
 /// Returns a file with one listener, and `extra` on line 3.
 fn file(extra: &str) -> String {
     format!(
@@ -35,7 +38,8 @@ fn cluster_file(extra: &str) -> String {
          <transport><tcp><bind-address>127.0.0.1</bind-address><bind-port>7001</bind-port></tcp></transport>\
          <discovery><static><node><host>127.0.0.1</host><port>7001</port></node>\
          <node><host>fd00::2</host><port>7002</port></node>\
-         <node><host>10.0.0.3</host><port>7003</port></node></static></discovery>{extra}</cluster>"
+         <node><host>10.0.0.3</host><port>7003</port></node></static></discovery>{extra}</cluster>\
+         {GRACE_PERIOD}"
     ))
 }
 
