@@ -3,7 +3,7 @@
 use troupemq_mqtt::{ProtocolVersion, QoS, ReasonCode};
 
 use crate::harness::client::{Client, ConnectError, Options, publish, user_property};
-use crate::harness::config::Config;
+use crate::harness::config::{Config, NO_MEMBER_WAIT};
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 use crate::harness::rbac::{Rbac, User};
@@ -30,6 +30,7 @@ fn files(allowed: &[&str]) -> Rbac {
 
 fn start(files: &Rbac) -> Node {
     Node::ready(Config {
+        mqtt: NO_MEMBER_WAIT.to_owned(),
         more: format!("<security>{}</security>", files.element()),
         ..Config::default()
     })

@@ -3,8 +3,16 @@
 use std::fmt::Write;
 use std::net::Ipv4Addr;
 
-/// The settings that vary between tests. The defaults are loopback, WebSocket, HTTP and all add-on
-/// topics.
+/// The grace period that we ship. A node has it unless [`Config::mqtt`] sets another.
+pub const GRACE_PERIOD: &str = "<grace-period>300</grace-period>";
+/// Inside `<queued-messages>`, makes a stored queue full at `max-queue-size`.
+pub const NO_GRACE_PERIOD: &str = "<grace-period>0</grace-period>";
+/// Inside `<mqtt>`, makes a shared subscription end with the session of its last member.
+pub const NO_MEMBER_WAIT: &str =
+    "<shared-subscriptions><member-wait>0</member-wait></shared-subscriptions>";
+
+/// The settings that vary between tests. The defaults are loopback, WebSocket, HTTP, all add-on
+/// topics and [`GRACE_PERIOD`].
 #[derive(Debug, Clone)]
 pub struct Config {
     /// 0 picks a free port, which the node prints when it is ready.
@@ -124,7 +132,7 @@ impl Config {
             "<http><port>{}</port><bind-address>{address}</bind-address></http>",
             self.http_port
         );
-        _ = writeln!(xml, "<mqtt>{}</mqtt>\n{}", self.mqtt, self.more);
+        _ = writeln!(xml, "<mqtt>{}</mqtt>\n{}", self.mqtt_xml(), self.more);
         match (&self.cluster_xml, &self.cluster) {
             (Some(text), _) => xml.push_str(text),
             (None, Some(cluster)) => cluster.write(&mut xml, self.hosts.as_ref()),
@@ -147,9 +155,19 @@ impl Config {
         xml.push_str("</mqtt-addons>\n</hivemq>\n");
         xml
     }
-}
 
-impl Config {
+    fn mqtt_xml(&self) -> String {
+        const QUEUES: &str = "<queued-messages>";
+        let mqtt = &self.mqtt;
+        if mqtt.contains("<grace-period>") {
+            mqtt.clone()
+        } else if mqtt.contains(QUEUES) {
+            mqtt.replace(QUEUES, &format!("{QUEUES}{GRACE_PERIOD}"))
+        } else {
+            format!("{mqtt}{QUEUES}{GRACE_PERIOD}</queued-messages>")
+        }
+    }
+
     /// The contents of `declared-shared-subscriptions.xml`, if there is one.
     pub fn declared_xml(&self) -> Option<String> {
         if let Some(files) = &self.files {

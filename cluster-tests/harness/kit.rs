@@ -9,7 +9,7 @@ use troupemq_mqtt::packet::{
 use troupemq_mqtt::{Packet, ProtocolVersion, QoS, ReasonCode};
 
 use crate::harness::client::{Client, Options, publish};
-use crate::harness::config::Config;
+use crate::harness::config::{Config, NO_GRACE_PERIOD};
 use crate::harness::node::Node;
 use crate::harness::{SOON, wait};
 
@@ -27,6 +27,13 @@ pub fn node_with(mqtt: &str) -> Node {
 /// `<queued-messages>` with the given queue size.
 pub fn queue_of(size: usize) -> String {
     format!("<queued-messages><max-queue-size>{size}</max-queue-size></queued-messages>")
+}
+
+/// Like [`queue_of`], but a stored queue is full at that size.
+pub fn queue_full_at(size: usize) -> String {
+    format!(
+        "<queued-messages><max-queue-size>{size}</max-queue-size>{NO_GRACE_PERIOD}</queued-messages>"
+    )
 }
 
 /// A client id that includes the protocol version.

@@ -9,7 +9,7 @@ use std::time::Duration;
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
-use super::config::Config;
+use super::config::{Config, GRACE_PERIOD};
 use super::memory_limit::MemoryLimit;
 use super::script::{Finished, run};
 use super::skipped::leave_out;
@@ -149,7 +149,11 @@ impl Node {
         assert!(self.process.is_none(), "{} runs already", self.name);
         self.starts += 1;
         self.addresses = None;
-        fs::write(self.home.join("config.xml"), self.config.xml()).expect("config.xml");
+        let mut xml = self.config.xml();
+        if self.program.as_deref().is_some_and(lacks_grace_period) {
+            xml = xml.replace(GRACE_PERIOD, "");
+        }
+        fs::write(self.home.join("config.xml"), xml).expect("config.xml");
         let declared = self.home.join("declared-shared-subscriptions.xml");
         match self.config.declared_xml() {
             Some(xml) => fs::write(declared, xml).expect("declared-shared-subscriptions.xml"),
@@ -506,4 +510,11 @@ impl Drop for Node {
             eprintln!("---- {} OOM kills: {}", self.name, limit.oom_kills());
         }
     }
+}
+
+/// Whether a released program is older than that setting.
+fn lacks_grace_period(program: &Path) -> bool {
+    let reference = Command::new(program).args(["config", "reference"]).output();
+    !String::from_utf8_lossy(&reference.expect("the program runs").stdout)
+        .contains("queued-messages/grace-period")
 }

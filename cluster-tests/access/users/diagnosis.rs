@@ -10,6 +10,7 @@ use super::{connack, enable, login, put_role, put_user};
 use crate::admin::rest::api::Api;
 use crate::harness::client::{Client, Options, publish};
 use crate::harness::config::Config;
+use crate::harness::kit::queue_full_at;
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 use crate::harness::script::run;
@@ -38,8 +39,7 @@ async fn finding(api: &Api, id: &str, (kind, count, detail): (&str, u64, &str)) 
 async fn each_ordinary_cause_of_missing_messages_is_named() {
     let mut trio = Trio::ready_with(Weight::Cluster, |config| {
         enable(config);
-        config.mqtt =
-            "<queued-messages><max-queue-size>20</max-queue-size></queued-messages>".to_owned();
+        config.mqtt = queue_full_at(20);
     });
     let api = Api::of(&trio.nodes[0]);
     let address = trio.mqtt(2);

@@ -40,7 +40,7 @@ async fn the_queue_of_a_shared_subscription_waits_for_its_first_member() {
     let mut worker = Client::connect(new.mqtt(), &Options::v5("worker")).await;
     worker.subscribe("$share/g/jobs", QoS::AtLeastOnce).await;
     assert_eq!(texts(&mut worker, 100).await, numbers(0..100));
-    worker.disconnect().await;
+    worker.unsubscribe("$share/g/jobs").await;
     wait::until("the group ends", SOON, || {
         (api::json(&new, "GET", GROUPS, b"", 200)["items"] == json!([])).then_some(())
     });

@@ -11,6 +11,7 @@ use tokio::process::Command;
 
 use super::{accounts, add_api, failing_webhook, trio_with_api};
 use crate::harness::config::Config;
+use crate::harness::kit::queue_full_at;
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 use crate::harness::repository;
@@ -28,8 +29,7 @@ async fn an_operator_manages_clients_and_watches_a_failover_in_chromium() {
     }
     let erp = Receiver::start(|_| (503, ""));
     let (mut trio, apis) = trio_with_api(3, &accounts(), |config| {
-        config.mqtt =
-            "<queued-messages><max-queue-size>50</max-queue-size></queued-messages>".to_owned();
+        config.mqtt = queue_full_at(50);
         config.more += &failing_webhook(&erp);
     });
     passes("console_checks.mjs", apis[0], &mut trio.nodes).await;

@@ -11,6 +11,7 @@ use troupemq_mqtt::QoS;
 use super::{add_api, get, trio_with_api};
 use crate::harness::client::{Client, Options};
 use crate::harness::config::Config;
+use crate::harness::kit::queue_full_at;
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 use crate::harness::{SOON, http, wait};
@@ -43,8 +44,7 @@ fn ended(api: SocketAddr, client: &str, reason: &str) -> Value {
 async fn one_node_with_the_api_knows_the_ends_and_losses_of_the_whole_cluster() {
     let (mut trio, apis) = trio_with_api(1, "", |config| {
         config.addons = false;
-        config.mqtt =
-            "<queued-messages><max-queue-size>2</max-queue-size></queued-messages>".to_owned();
+        config.mqtt = queue_full_at(2);
     });
     let api = apis[0];
     wait::until("all nodes report", SOON, || {

@@ -11,6 +11,7 @@ use troupemq_mqtt::{Packet, ProtocolVersion, QoS, ReasonCode};
 
 use crate::harness::client::{Client, ConnectError, Options, publish};
 use crate::harness::config::Config;
+use crate::harness::kit::queue_full_at;
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 use crate::harness::rbac::{Rbac, Scram, User};
@@ -56,10 +57,9 @@ fn users() -> Vec<User> {
 
 fn config(files: &Rbac) -> Config {
     let security = files.element() + "<utf8-validation><enabled>false</enabled></utf8-validation>";
-    let queue = "<queued-messages><max-queue-size>1</max-queue-size></queued-messages>";
     Config {
         more: format!("<security>{security}</security>"),
-        mqtt: queue.to_owned(),
+        mqtt: queue_full_at(1),
         ..Config::default()
     }
 }

@@ -8,7 +8,7 @@ use troupemq_mqtt::{ProtocolVersion, QoS};
 
 use crate::harness::client::{Client, Options};
 use crate::harness::config::Config;
-use crate::harness::kit::{self, node_with, publisher, queue_of, subscriber, wait_metric};
+use crate::harness::kit::{self, node_with, publisher, queue_full_at, subscriber, wait_metric};
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 use crate::harness::script::run;
@@ -149,7 +149,7 @@ async fn gauges_come_back_after_churn() {
 async fn the_gauge_of_queued_messages_rises_before_the_first_drop() {
     const LIMIT: usize = 100;
     let _permit = acquire(Weight::Node);
-    let node = node_with(&queue_of(LIMIT));
+    let node = node_with(&queue_full_at(LIMIT));
     let options = Options::v5("away").persistent();
     subscriber(node.mqtt(), &options, "t")
         .await

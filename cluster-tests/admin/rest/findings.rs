@@ -9,7 +9,7 @@ use troupemq_mqtt::QoS::{AtLeastOnce, AtMostOnce};
 
 use super::api::{self, Api, refused};
 use crate::harness::client::{Client, Options};
-use crate::harness::config::Config;
+use crate::harness::config::{Config, NO_MEMBER_WAIT};
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 use crate::harness::script::run;
@@ -46,6 +46,7 @@ async fn closed_connections_and_discarded_messages_are_listed_with_their_causes(
     let _permit = acquire(Weight::Node);
     let limit = "<restrictions><per-client><max-subscriptions>1</max-subscriptions></per-client></restrictions>";
     let node = Node::ready(Config {
+        mqtt: NO_MEMBER_WAIT.to_owned(),
         more: api::xml("") + limit,
         ..Config::default()
     });

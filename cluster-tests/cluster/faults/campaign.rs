@@ -19,7 +19,8 @@ use std::time::{Duration, Instant};
 
 use super::random::from_environment;
 use super::verifier::{Fault, Rule};
-use crate::harness::config::Config;
+use crate::harness::config::{Config, NO_MEMBER_WAIT};
+use crate::harness::kit::queue_of;
 use stage::Stage;
 
 /// The violations that are printed for each rule.
@@ -117,7 +118,7 @@ async fn run(test: &str, seed: u64, steps: usize) -> Option<Vec<Fault>> {
     Some(faults)
 }
 
+/// `accounts` ends a shared subscription, and cannot wait for a grace period.
 pub fn shape(config: &mut Config) {
-    config.mqtt =
-        "<queued-messages><max-queue-size>1000000</max-queue-size></queued-messages>".to_owned();
+    config.mqtt = queue_of(1_000_000) + NO_MEMBER_WAIT;
 }

@@ -6,6 +6,7 @@ use troupemq_mqtt::{ProtocolVersion, QoS};
 use super::offline_subscriber;
 use crate::harness::client::{Client, Options, publish, user_property};
 use crate::harness::config::Config;
+use crate::harness::kit::queue_full_at;
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 
@@ -85,8 +86,7 @@ const ADDED: [(&str, &str, QoS, Properties); 3] = [
 #[tokio::test]
 async fn addon_messages_keep_the_original_properties_for_every_subscriber_kind() {
     let _permit = acquire(Weight::Node);
-    let mqtt =
-        format!("<queued-messages><max-queue-size>{QUEUE_SIZE}</max-queue-size></queued-messages>");
+    let mqtt = queue_full_at(QUEUE_SIZE);
     let node = Node::ready(Config {
         mqtt,
         ..Config::default()
@@ -212,7 +212,7 @@ async fn a_qos_0_drop_at_a_member_is_reported_for_the_shared_subscription() {
 #[tokio::test]
 async fn reports_have_the_full_name_of_the_shared_subscription() {
     let _permit = acquire(Weight::Node);
-    let mqtt = "<queued-messages><max-queue-size>1</max-queue-size></queued-messages>".to_owned();
+    let mqtt = queue_full_at(1);
     let node = Node::ready(Config {
         mqtt,
         ..Config::default()

@@ -8,7 +8,7 @@ use troupemq_mqtt::QoS;
 
 use crate::harness::client::{Client, Gone, Options};
 use crate::harness::kit::{
-    self, BrokerClock, expiring, node_with, publisher, queue_of, subscriber,
+    self, BrokerClock, expiring, node_with, publisher, queue_full_at, subscriber,
 };
 use crate::harness::permit::{Weight, acquire};
 
@@ -18,7 +18,7 @@ use crate::harness::permit::{Weight, acquire};
 async fn messages_on_add_on_topics_do_not_loop() {
     const QUEUE: usize = 10;
     let _permit = acquire(Weight::Node);
-    let node = node_with(&queue_of(QUEUE));
+    let node = node_with(&queue_full_at(QUEUE));
     let mut publisher = publisher(node.mqtt()).await;
     let mut everything = Client::connect(node.mqtt(), &Options::v5("everything")).await;
     for filter in ["$dead/#", "$expired/#"] {

@@ -8,6 +8,7 @@ use rustix::process::Signal;
 use troupemq_mqtt::QoS;
 
 use crate::harness::client::{Client, Options, publish, user_property};
+use crate::harness::kit::queue_full_at;
 use crate::harness::permit::Weight;
 use crate::harness::trio::Trio;
 use crate::harness::{QUIET, SOON, events, wait};
@@ -68,9 +69,7 @@ async fn sleepers(trio: &Trio, filter: &str) -> Vec<String> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn events_of_all_nodes_are_reported_once_to_watchers_at_all_nodes_and_counted_once() {
     let mut trio = Trio::ready_with(Weight::Cluster, |config| {
-        config.mqtt = format!(
-            "<queued-messages><max-queue-size>{QUEUE_SIZE}</max-queue-size></queued-messages>"
-        );
+        config.mqtt = queue_full_at(QUEUE_SIZE);
     });
     let ids = sleepers(&trio, "brief/+").await;
     let mut heard = Client::connect(trio.mqtt(0), &Options::v5("hears of clients")).await;

@@ -3,14 +3,14 @@
 use troupemq_mqtt::QoS;
 
 use crate::harness::client::{Client, Options, user_property};
-use crate::harness::config::Config;
+use crate::harness::config::{Config, NO_GRACE_PERIOD};
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 use crate::harness::{SOON, wait};
 
 fn with_queue(size: u32, strategy: &str) -> Config {
     let mqtt = format!(
-        "<queued-messages><max-queue-size>{size}</max-queue-size><strategy>{strategy}</strategy></queued-messages>"
+        "<queued-messages><max-queue-size>{size}</max-queue-size><strategy>{strategy}</strategy>{NO_GRACE_PERIOD}</queued-messages>"
     );
     Config {
         mqtt,

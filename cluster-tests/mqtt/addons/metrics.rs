@@ -5,7 +5,7 @@ use troupemq_mqtt::QoS;
 use super::counters::{Counters, Moves, NAMES, moves};
 use super::{live_subscriber, offline_subscriber};
 use crate::harness::client::{Client, Options, publish};
-use crate::harness::config::Config;
+use crate::harness::config::{Config, NO_GRACE_PERIOD};
 use crate::harness::events;
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
@@ -16,7 +16,7 @@ const QUEUE_SIZE: usize = 2;
 
 fn node(more: &str, retained: usize) -> Node {
     let mqtt = format!(
-        "<queued-messages><max-queue-size>{QUEUE_SIZE}</max-queue-size></queued-messages>\
+        "<queued-messages><max-queue-size>{QUEUE_SIZE}</max-queue-size>{NO_GRACE_PERIOD}</queued-messages>\
          <retained-messages><max-messages>{retained}</max-messages></retained-messages>{more}"
     );
     Node::ready(Config {

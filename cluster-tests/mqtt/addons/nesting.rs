@@ -7,7 +7,7 @@ use troupemq_mqtt::QoS;
 
 use super::{live_subscriber, offline_subscriber};
 use crate::harness::client::{Client, Options, publish};
-use crate::harness::config::Config;
+use crate::harness::config::{Config, NO_GRACE_PERIOD};
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 use crate::harness::{QUIET, SOON};
@@ -22,7 +22,7 @@ async fn each_namespace_is_reported_in_the_others_and_never_in_itself() {
     let _permit = acquire(Weight::Node);
     let mqtt = format!(
         "<message-expiry><max-interval>4</max-interval></message-expiry>\
-         <queued-messages><max-queue-size>{QUEUE_SIZE}</max-queue-size></queued-messages>"
+         <queued-messages><max-queue-size>{QUEUE_SIZE}</max-queue-size>{NO_GRACE_PERIOD}</queued-messages>"
     );
     let node = Node::ready(Config {
         mqtt,

@@ -8,6 +8,7 @@ use super::{live_subscriber, offline_subscriber};
 use crate::harness::client::{Client, Options};
 use crate::harness::config::Config;
 use crate::harness::events;
+use crate::harness::kit::queue_full_at;
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 
@@ -17,8 +18,7 @@ const DROPS: usize = 150;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_slow_addon_subscriber_gets_its_queued_messages_and_drops_are_counted() {
     let _permit = acquire(Weight::Node);
-    let mqtt =
-        format!("<queued-messages><max-queue-size>{QUEUE_SIZE}</max-queue-size></queued-messages>");
+    let mqtt = queue_full_at(QUEUE_SIZE);
     let node = Node::ready(Config {
         mqtt,
         ..Config::default()

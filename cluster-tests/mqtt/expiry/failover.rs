@@ -12,6 +12,7 @@ use crate::cluster::faults::kit::{Leaders, messages_within, resume};
 use crate::cluster::faults::random::{Random, from_environment};
 use crate::harness::client::{Client, Options, Session, publish, user_property};
 use crate::harness::events;
+use crate::harness::kit::queue_full_at;
 use crate::harness::permit::Weight;
 use crate::harness::trio::Trio;
 use crate::harness::{SOON, wait};
@@ -228,8 +229,7 @@ async fn expiries_and_drops_during_leader_kills_are_reported_once() {
             .as_ref()
             .is_some_and(|cluster| cluster.node_name != "node3");
         let room = if is_small { QUEUE_SIZE } else { 100_000 };
-        config.mqtt =
-            format!("<queued-messages><max-queue-size>{room}</max-queue-size></queued-messages>");
+        config.mqtt = queue_full_at(room);
     });
     let mut receivers = BTreeSet::new();
     for number in 0..SLEEPERS + GROUPS {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use troupemq_mqtt::{ProtocolVersion, QoS};
 
-use super::{DROPPED, acknowledged, queues, subscriber};
+use super::{DROPPED, acknowledged, queues, subscriber, without_grace_period};
 use crate::harness::client::{Client, Options, publish};
 use crate::harness::config::Config;
 use crate::harness::node::Node;
@@ -137,7 +137,15 @@ async fn many_publishers_at_full_speed_lose_nothing_across_nodes() {
 }
 
 #[tokio::test]
-async fn a_stalled_subscriber_loses_its_messages_and_the_other_gets_all() {
+async fn many_publishers_at_full_speed_lose_nothing_without_a_grace_period() {
+    let mqtt = without_grace_period("").mqtt + WINDOW;
+    let trio = Trio::ready_with(Weight::Cluster, |config| config.mqtt.clone_from(&mqtt));
+    every_queue_gets_everything(&trio.all_mqtt()).await;
+    assert!(trio.nodes.iter().all(|node| node.metric(DROPPED) == 0.0));
+}
+
+#[tokio::test]
+async fn of_two_stalled_subscribers_only_the_clean_session_loses_messages() {
     let node = Node::ready(Config {
         mqtt: WINDOW.to_owned(),
         ..Config::default()
@@ -153,10 +161,12 @@ async fn a_stalled_subscriber_loses_its_messages_and_the_other_gets_all() {
     let publishers = flood(&[node.mqtt()], "t", QoS::AtLeastOnce, Options::v5).await;
     receive_all(&mut healthy).await;
     publishers.join_all().await;
-    let lost = 2.0 * (TOTAL - 1000) as f64;
+    let lost = (TOTAL - 1000) as f64;
     wait::until("the losses are counted", SOON, || {
         (node.metric(DROPPED) == lost).then_some(())
     });
+    drop(stalled);
+    receive_all(&mut Client::connect(node.mqtt(), &Options::v5("stored").persistent()).await).await;
 }
 
 #[tokio::test]
@@ -188,7 +198,7 @@ async fn send_numbers(publisher: &mut Client, topic: &str, count: usize, qos: Qo
 /// were not acknowledged.
 async fn reconnect_while_held(qos: QoS, closes_first: bool) {
     const COUNT: usize = 100;
-    let node = Node::ready(queues(
+    let node = Node::ready(without_grace_period(
         "<max-queue-size>20</max-queue-size><backpressure>always</backpressure>",
     ));
     for (options, topic, filter) in [
@@ -293,33 +303,60 @@ async fn a_takeover_routes_a_held_message_with_qos_0_before_the_will() {
     });
 }
 
+/// A lone persistent session and a lone shared subscription each get 60 messages, which is several
+/// times what their queues hold. The publishers send one every `spacing_ms`.
+async fn slow_consumers_lose_nothing(config: Config, spacing_ms: u64) {
+    const COUNT: usize = 60;
+    let node = Node::ready(config);
+    let run = async |options: Options, filter: &str| {
+        let topic = options.client_id().to_owned();
+        let mut consumer = subscriber(node.mqtt(), &options.receive_maximum(1), filter).await;
+        let mut publisher =
+            Client::connect(node.mqtt(), &Options::v3(&format!("to-{topic}"))).await;
+        let send = async {
+            for number in 0..COUNT {
+                let payload = format!("{number:<5000}");
+                let packet = publish(&topic, payload.as_bytes(), QoS::AtLeastOnce);
+                publisher.start_publish(packet).await.unwrap();
+                tokio::time::sleep(Duration::from_millis(spacing_ms)).await;
+            }
+        };
+        let work = async {
+            for number in 0..COUNT {
+                assert_eq!(consumer.text().await.trim(), number.to_string(), "{filter}");
+                // In total, the work takes longer than the time after which a queue counts as
+                // stalled.
+                tokio::time::sleep(Duration::from_millis(70)).await;
+            }
+        };
+        tokio::join!(send, work);
+    };
+    tokio::join!(
+        run(Options::v5("a").persistent(), "a"),
+        run(Options::v5("b"), "$share/g/b")
+    );
+    assert_eq!(node.metric(DROPPED), 0.0);
+}
+
 #[tokio::test]
 async fn a_slow_consumer_sets_the_pace() {
-    let queue = "<queued-messages><max-queue-size>20</max-queue-size></queued-messages>";
-    let node = Node::ready(Config {
-        mqtt: queue.to_owned(),
-        ..Config::default()
-    });
-    let mut consumer = Client::connect(
-        node.mqtt(),
-        &Options::v5("slow").persistent().receive_maximum(1),
-    )
-    .await;
-    consumer.subscribe("t", QoS::AtLeastOnce).await;
-    let mut publisher = Client::connect(node.mqtt(), &Options::v3("publisher")).await;
-    for count in 0..60 {
-        publisher
-            .start_publish(publish("t", count.to_string().as_bytes(), QoS::AtLeastOnce))
-            .await
-            .unwrap();
-    }
-    for count in 0..60 {
-        assert_eq!(consumer.text().await, count.to_string());
-        // The consumer's work. It takes longer in total than the time after which a queue counts as
-        // stalled.
-        tokio::time::sleep(Duration::from_millis(70)).await;
-    }
-    assert_eq!(node.metric(DROPPED), 0.0);
+    let config = without_grace_period("<max-queue-size>20</max-queue-size>");
+    slow_consumers_lose_nothing(config, 0).await;
+}
+
+#[tokio::test]
+async fn a_slow_consumer_sets_the_pace_near_the_limit_in_bytes() {
+    let config = Config {
+        more: "<resources><queue-max-bytes>100kB</queue-max-bytes></resources>".to_owned(),
+        ..queues("<max-queue-size>10</max-queue-size>")
+    };
+    slow_consumers_lose_nothing(config, 0).await;
+}
+
+#[tokio::test]
+async fn a_slow_consumer_sets_the_pace_when_it_has_used_up_its_grace_period() {
+    let config = queues("<max-queue-size>5</max-queue-size><grace-period>1</grace-period>");
+    slow_consumers_lose_nothing(config, 35).await;
 }
 
 #[tokio::test]

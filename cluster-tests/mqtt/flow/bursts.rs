@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use tokio::task::JoinSet;
 
-use super::{acknowledged, burst, queues};
+use super::{acknowledged, burst, without_grace_period};
 use crate::harness::client::{Client, Options};
 use crate::harness::node::Node;
 use crate::harness::permit::Weight;
@@ -16,7 +16,7 @@ const DEVICES: usize = 150;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_burst_of_wills_and_events_reaches_every_kind_of_subscriber_beside_a_stalled_one() {
     let mut trio = Trio::ready_with(Weight::Cluster, |config| {
-        config.mqtt = queues("<max-queue-size>10</max-queue-size>").mqtt;
+        config.mqtt = without_grace_period("<max-queue-size>10</max-queue-size>").mqtt;
     });
     let mut devices = Vec::new();
     for number in 0..DEVICES {
@@ -56,7 +56,7 @@ async fn a_burst_of_wills_and_events_reaches_every_kind_of_subscriber_beside_a_s
 #[tokio::test]
 async fn discard_oldest_keeps_a_burst_and_the_newest_message() {
     const WILLS: usize = 30;
-    let node = Node::ready(queues(
+    let node = Node::ready(without_grace_period(
         "<max-queue-size>10</max-queue-size><strategy>discard-oldest</strategy><backpressure>off</backpressure>",
     ));
     let mut waiting = Vec::new();

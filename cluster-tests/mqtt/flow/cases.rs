@@ -5,7 +5,9 @@ use troupemq_mqtt::{Packet, QoS};
 
 use crate::harness::client::{Client, Gone, Options, user_property};
 use crate::harness::config::Config;
-use crate::harness::kit::{self, node_with, publisher, queue_of, subscriber, wait_metric};
+use crate::harness::kit::{
+    self, node_with, publisher, queue_full_at, queue_of, subscriber, wait_metric,
+};
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 use crate::harness::{QUIET, SOON};
@@ -201,7 +203,7 @@ async fn a_client_that_never_acknowledges_has_a_bounded_queue_and_its_drops_are_
     /// MQTT 3 has no Receive Maximum, so the broker's own window applies, as in HiveMQ.
     const OWN_WINDOW: usize = 50;
     let _permit = acquire(Weight::Node);
-    let node = node_with(&queue_of(QUEUE));
+    let node = node_with(&queue_full_at(QUEUE));
     let mut watcher = subscriber(node.mqtt(), &Options::v5("watcher"), "$dropped/#").await;
     let narrow = |options| receive_maximum(options, WINDOW as u16);
     let clients = [

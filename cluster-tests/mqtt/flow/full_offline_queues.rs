@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use troupemq_mqtt::QoS::AtLeastOnce;
 
-use super::{DROPPED, expect, queues, subscriber};
+use super::{DROPPED, expect, queues, subscriber, without_grace_period};
 use crate::harness::client::{Client, Options};
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
@@ -39,7 +39,9 @@ async fn broadcast(publisher: &mut Client, numbers: Range<usize>) {
 
 #[tokio::test]
 async fn a_broadcast_is_dropped_early_for_full_queues_unless_its_reports_have_a_subscriber() {
-    let trio = Trio::ready_with(Weight::Cluster, |config| config.mqtt = queues(SHORT).mqtt);
+    let trio = Trio::ready_with(Weight::Cluster, |config| {
+        config.mqtt = without_grace_period(SHORT).mqtt
+    });
     let node = &trio.nodes[0];
     abandon(trio.mqtt(1), 0..DEVICES).await;
     let _other_addon = subscriber(node.mqtt(), &Options::v5("other"), "$expired/#").await;
@@ -85,16 +87,22 @@ async fn a_broadcast_is_dropped_early_for_full_queues_unless_its_reports_have_a_
 #[tokio::test]
 async fn a_queue_at_its_limit_gets_a_broadcast_that_it_would_not_drop() {
     let _permit = acquire(Weight::Node);
-    for (setting, kept) in [
-        ("<grace-period>300</grace-period>", 0..5),
-        ("<strategy>discard-oldest</strategy>", 3..5),
-        ("<strategy>reject</strategy>", 0..2),
+    for (config, kept) in [
+        (queues(SHORT), 0..5),
+        (
+            without_grace_period(&format!("{SHORT}<strategy>discard-oldest</strategy>")),
+            3..5,
+        ),
+        (
+            without_grace_period(&format!("{SHORT}<strategy>reject</strategy>")),
+            0..2,
+        ),
     ] {
-        let node = Node::ready(queues(&format!("{SHORT}{setting}")));
+        let node = Node::ready(config);
         abandon(node.mqtt(), 0..DEVICES).await;
         let mut publisher = Client::connect(node.mqtt(), &Options::v5("publisher")).await;
         broadcast(&mut publisher, 0..5).await;
-        assert!(node.metric(EARLY_DROPS) == 0.0, "{setting}");
+        assert!(node.metric(EARLY_DROPS) == 0.0, "{}", node.config.mqtt);
         expect(&mut Client::connect(node.mqtt(), &device(0)).await, kept).await;
     }
 }

@@ -19,7 +19,7 @@ use troupemq_mqtt::QoS;
 
 use crate::harness::SOON;
 use crate::harness::client::{Client, Options, publish};
-use crate::harness::config::Config;
+use crate::harness::config::{Config, NO_GRACE_PERIOD};
 
 pub const DROPPED: &str = "com_hivemq_messages_dropped_count";
 
@@ -28,6 +28,11 @@ pub fn queues(inside: &str) -> Config {
         mqtt: format!("<queued-messages>{inside}</queued-messages>"),
         ..Config::default()
     }
+}
+
+/// Like `queues`, for a test that needs a stored queue to be full at `max-queue-size`.
+pub fn without_grace_period(inside: &str) -> Config {
+    queues(&format!("{inside}{NO_GRACE_PERIOD}"))
 }
 
 pub async fn subscriber(node: SocketAddr, options: &Options, filter: &str) -> Client {

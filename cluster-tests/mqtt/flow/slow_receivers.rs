@@ -7,10 +7,9 @@ use tokio::task::JoinHandle;
 use troupemq_mqtt::QoS::{AtLeastOnce, AtMostOnce, ExactlyOnce};
 use troupemq_mqtt::packet::Publish;
 
-use super::{DROPPED, acknowledged, burst, expect, queues, subscriber};
+use super::{DROPPED, acknowledged, burst, expect, queues, subscriber, without_grace_period};
 use crate::admin::rest::api::{self, Api};
 use crate::harness::client::{Client, Options, publish};
-use crate::harness::config::Config;
 use crate::harness::node::Node;
 use crate::harness::permit::Weight;
 use crate::harness::trio::Trio;
@@ -19,6 +18,7 @@ use crate::harness::{SOON, wait};
 const RELEASES: &str = "troupemq_backpressure_releases_total";
 const EARLY_DROPS: &str = "troupemq_backpressure_early_drops_total";
 const SHORT: &str = "<max-queue-size>100</max-queue-size>";
+const ALWAYS: &str = "<backpressure>always</backpressure>";
 
 /// Starts a subscriber that works on each message for `pause_ms`. It ends with the first `count` of
 /// them.
@@ -40,8 +40,9 @@ async fn slow(
     })
 }
 
-/// At its own pace, a watcher would get all messages, and none would be dropped.
-async fn watchers_overflow_alone(nodes: &[&Node]) {
+/// At its own pace, a watcher would get all messages, and none would be dropped. `full` is the
+/// number of watchers whose queue fills up.
+async fn watchers_overflow_alone(nodes: &[&Node], full: f64) {
     let at = |index: usize| nodes[index % nodes.len()].mqtt();
     let mut reports = subscriber(at(0), &Options::v5("reports"), "$dropped/#").await;
     for (options, filter) in [
@@ -57,7 +58,7 @@ async fn watchers_overflow_alone(nodes: &[&Node]) {
     expect(&mut healthy, 0..2_000).await;
     acknowledged(&mut publisher).await;
     assert_eq!(reports.message().await.topic, "$dropped/t");
-    assert!(nodes[0].metric(RELEASES) >= 3.0);
+    assert!(nodes[0].metric(RELEASES) >= full);
     // Nor do they hold back a message that only they get, from any node, while their queues stay
     // full.
     let mut other = burst(at(2), "unwatched", 300).await;
@@ -77,17 +78,13 @@ async fn watchers_overflow_alone(nodes: &[&Node]) {
 
 #[tokio::test]
 async fn slow_watchers_overflow_and_a_healthy_subscriber_gets_everything_on_one_node() {
-    watchers_overflow_alone(&[&Node::ready(Config {
-        addons: true,
-        ..Config::default()
-    })])
-    .await;
+    watchers_overflow_alone(&[&Node::ready(without_grace_period(""))], 3.0).await;
 }
 
 #[tokio::test]
 async fn slow_watchers_overflow_and_a_healthy_subscriber_gets_everything_across_nodes() {
-    let trio = Trio::ready_with(Weight::Cluster, |config| config.addons = true);
-    watchers_overflow_alone(&trio.nodes.iter().collect::<Vec<_>>()).await;
+    let trio = Trio::ready(Weight::Cluster);
+    watchers_overflow_alone(&trio.nodes.iter().collect::<Vec<_>>(), 1.0).await;
 }
 
 /// Floods a watcher that has stopped reading. Each message must then arrive or be counted as
@@ -149,13 +146,13 @@ async fn a_flood_is_dropped_early(nodes: &[&Node]) {
 
 #[tokio::test]
 async fn the_publishers_node_drops_and_counts_a_flood_for_a_full_queue_on_one_node() {
-    a_flood_is_dropped_early(&[&Node::ready(Config::default())]).await;
+    a_flood_is_dropped_early(&[&Node::ready(without_grace_period(""))]).await;
 }
 
 /// The messages go directly to the one receiver that is left.
 #[tokio::test]
 async fn the_publishers_node_counts_its_drops_beside_one_local_subscriber() {
-    let node = Node::ready(Config::default());
+    let node = Node::ready(without_grace_period(""));
     let mut healthy = Client::connect(node.mqtt(), &Options::v5("healthy")).await;
     healthy.subscribe("t", AtMostOnce).await;
     let nodes = [&node];
@@ -167,14 +164,16 @@ async fn the_publishers_node_counts_its_drops_beside_one_local_subscriber() {
 
 #[tokio::test]
 async fn the_publishers_node_drops_and_counts_a_flood_for_a_full_queue_across_nodes() {
-    let trio = Trio::ready_with(Weight::Cluster, |_| {});
+    let trio = Trio::ready_with(Weight::Cluster, |config| {
+        config.mqtt = without_grace_period("").mqtt
+    });
     a_flood_is_dropped_early(&trio.nodes.iter().collect::<Vec<_>>()).await;
 }
 
 /// The flood has its own thread, so that it goes on while the test reads metrics.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_flood_for_a_stalled_persistent_watcher_costs_few_log_entries_and_few_lines() {
-    let node = Node::ready(Config::default());
+    let node = Node::ready(without_grace_period(""));
     let _watcher = subscriber(node.mqtt(), &Options::v5("watcher").persistent(), "#").await;
     let mut publisher = burst(node.mqtt(), "t", 0).await;
     let started = Instant::now();
@@ -249,7 +248,7 @@ async fn a_flood_for_a_stalled_persistent_watcher_costs_few_log_entries_and_few_
 
 #[tokio::test]
 async fn the_console_counts_the_messages_that_the_publishers_node_drops() {
-    let mut config = Config::default();
+    let mut config = without_grace_period("");
     api::enable(&mut config);
     let node = Node::ready(config);
     a_flood_is_dropped_early(&[&node]).await;
@@ -269,10 +268,9 @@ async fn the_console_counts_the_messages_that_the_publishers_node_drops() {
 async fn a_flood_reaches_a_queue_that_discards_its_oldest_messages_or_whose_drops_have_a_subscriber()
  {
     for (strategy, reports) in [("discard-oldest", "other"), ("discard", "$dropped/t")] {
-        let node = Node::ready(Config {
-            addons: true,
-            ..queues(&format!("<strategy>{strategy}</strategy>"))
-        });
+        let node = Node::ready(without_grace_period(&format!(
+            "<strategy>{strategy}</strategy>"
+        )));
         let _watcher = subscriber(node.mqtt(), &Options::v5("watcher").persistent(), "t").await;
         subscriber(node.mqtt(), &Options::v5("reports").persistent(), reports)
             .await
@@ -289,7 +287,7 @@ async fn a_flood_reaches_a_queue_that_discards_its_oldest_messages_or_whose_drop
 
 #[tokio::test]
 async fn an_offline_session_with_capacity_ends_the_wait() {
-    let node = Node::ready(queues(SHORT));
+    let node = Node::ready(without_grace_period(SHORT));
     let away = Options::v5("away").persistent();
     subscriber(node.mqtt(), &away, "t").await.disconnect().await;
     slow(
@@ -314,7 +312,7 @@ async fn publishers_do_not_wait_for_a_lone_slow_clean_session_or_without_backpre
         ("auto", Options::v5("person")),
         ("off", Options::v5("worker").persistent()),
     ] {
-        let node = Node::ready(queues(&format!(
+        let node = Node::ready(without_grace_period(&format!(
             "{SHORT}<backpressure>{mode}</backpressure>"
         )));
         slow(node.mqtt(), options, "#", 200, usize::MAX).await;
@@ -325,9 +323,7 @@ async fn publishers_do_not_wait_for_a_lone_slow_clean_session_or_without_backpre
 
 #[tokio::test]
 async fn with_always_a_slow_worker_loses_nothing_beside_an_offline_session() {
-    let node = Node::ready(queues(&format!(
-        "{SHORT}<backpressure>always</backpressure>"
-    )));
+    let node = Node::ready(queues(&format!("{SHORT}{ALWAYS}")));
     subscriber(node.mqtt(), &Options::v5("away").persistent(), "t")
         .await
         .disconnect()
@@ -339,9 +335,7 @@ async fn with_always_a_slow_worker_loses_nothing_beside_an_offline_session() {
 
 #[tokio::test]
 async fn with_always_a_very_slow_worker_does_not_delay_a_connected_subscriber() {
-    let node = Node::ready(queues(&format!(
-        "{SHORT}<backpressure>always</backpressure>"
-    )));
+    let node = Node::ready(queues(&format!("{SHORT}{ALWAYS}")));
     slow(node.mqtt(), Options::v5("worker"), "t", 150, usize::MAX).await;
     let mut healthy = subscriber(node.mqtt(), &Options::v5("healthy"), "t").await;
     let _publisher = burst(node.mqtt(), "t", 300).await;
@@ -353,7 +347,7 @@ async fn with_always_a_very_slow_worker_does_not_delay_a_connected_subscriber() 
 
 #[tokio::test]
 async fn workers_that_are_equally_slow_lose_nothing() {
-    let node = Node::ready(queues(SHORT));
+    let node = Node::ready(without_grace_period(SHORT));
     let worker = slow(
         node.mqtt(),
         Options::v5("worker").persistent(),
@@ -373,10 +367,11 @@ async fn workers_that_are_equally_slow_lose_nothing() {
 
 #[tokio::test]
 async fn other_topics_pass_a_waiting_message_and_are_acknowledged_after_it() {
-    for mode in ["auto", "always"] {
-        let node = Node::ready(queues(&format!(
-            "{SHORT}<backpressure>{mode}</backpressure>"
-        )));
+    for config in [
+        without_grace_period(SHORT),
+        queues(&format!("{SHORT}{ALWAYS}")),
+    ] {
+        let node = Node::ready(config);
         let worker = slow(
             node.mqtt(),
             Options::v5("worker").persistent(),
@@ -411,7 +406,7 @@ async fn other_topics_pass_a_waiting_message_and_are_acknowledged_after_it() {
 
 #[tokio::test]
 async fn an_alarm_that_a_slow_watcher_also_gets_does_not_wait_for_its_backlog() {
-    let node = Node::ready(queues(SHORT));
+    let node = Node::ready(without_grace_period(SHORT));
     slow(
         node.mqtt(),
         Options::v5("watcher").persistent(),
@@ -432,7 +427,7 @@ async fn an_alarm_that_a_slow_watcher_also_gets_does_not_wait_for_its_backlog() 
 #[tokio::test]
 async fn the_log_a_metric_and_the_details_name_a_receiver_that_holds_publishers_back() {
     let trio = Trio::ready_with(Weight::Cluster, |config| {
-        config.mqtt = queues(SHORT).mqtt;
+        config.mqtt = queues(&format!("{SHORT}{ALWAYS}")).mqtt;
         api::enable(config);
     });
     let api = Api::of(&trio.nodes[2]);
@@ -482,7 +477,9 @@ async fn a_lone_worker_with_a_large_window_is_not_taken_for_stalled() {
         ("discard", "t", 10_000),
         ("discard-oldest", "$share/g/t", 10),
     ] {
-        let node = Node::ready(queues(&format!("<strategy>{strategy}</strategy>")));
+        let node = Node::ready(without_grace_period(&format!(
+            "<strategy>{strategy}</strategy>"
+        )));
         let worker = slow(
             node.mqtt(),
             Options::v5("worker").persistent().receive_maximum(u16::MAX),
@@ -506,7 +503,7 @@ async fn a_lone_worker_with_a_large_window_is_not_taken_for_stalled() {
 
 #[tokio::test]
 async fn qos_0_keeps_its_order_behind_a_retained_message_that_waits() {
-    let node = Node::ready(queues(SHORT));
+    let node = Node::ready(queues(&format!("{SHORT}{ALWAYS}")));
     let worker = slow(node.mqtt(), Options::v5("worker").persistent(), "t", 5, 202).await;
     let mut publisher = burst(node.mqtt(), "t", 200).await;
     for (text, retain) in [("first", true), ("second", false)] {

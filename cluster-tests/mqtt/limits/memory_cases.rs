@@ -8,7 +8,7 @@ use crate::harness::SOON;
 use crate::harness::client::{Client, Options, publish, user_property};
 use crate::harness::config::Config;
 use crate::harness::kit::{
-    self, memory_mib, node_with, publisher, queue_of, subscriber, wait_metric,
+    self, memory_mib, node_with, publisher, queue_full_at, subscriber, wait_metric,
 };
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
@@ -167,7 +167,7 @@ async fn the_queue_of_a_long_outage_keeps_its_limit_and_drains_after_a_crash() {
     const LIMIT: usize = 1500;
     const MESSAGES: usize = 2000;
     let _permit = acquire(Weight::Node);
-    let mut node = node_with(&queue_of(LIMIT));
+    let mut node = node_with(&queue_full_at(LIMIT));
     let options = Options::v5("away").persistent();
     subscriber(node.mqtt(), &options, "t")
         .await

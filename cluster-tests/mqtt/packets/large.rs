@@ -7,6 +7,7 @@ use troupemq_mqtt::{QoS, ReasonCode};
 use crate::harness::SOON;
 use crate::harness::client::{Options, publish, user_property};
 use crate::harness::config::Config;
+use crate::harness::kit::queue_full_at;
 use crate::harness::large::{
     Bystander, LONG, MIB, assert_bounded, connect, expect, largest, payload, publish_large,
 };
@@ -144,7 +145,7 @@ async fn a_large_retained_message_is_stored_sent_replaced_and_removed() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn large_messages_are_dead_and_dropped_as_small_ones_are() {
     let _permit = acquire(Weight::Node);
-    let mqtt = "<queued-messages><max-queue-size>1</max-queue-size><strategy>discard</strategy></queued-messages>".to_owned();
+    let mqtt = queue_full_at(1);
     let node = Node::ready(Config {
         mqtt,
         ..Config::default()

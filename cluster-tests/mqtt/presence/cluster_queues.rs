@@ -7,9 +7,10 @@ use troupemq_mqtt::QoS::{AtLeastOnce, AtMostOnce};
 use super::failover::Fleet;
 use super::subscriber::{Subscriber, subscribe_together};
 use super::table::{Sessions, State, Table};
-use super::{ALL, SYNC, enable, queue_of, start};
+use super::{ALL, SYNC, enable, start};
 use crate::harness::client::{Client, Options};
-use crate::harness::config::Config;
+use crate::harness::config::{Config, NO_MEMBER_WAIT};
+use crate::harness::kit::queue_full_at;
 use crate::harness::permit::{Weight, acquire};
 use crate::harness::trio::{Trio, leader_of, wait_balanced};
 use crate::harness::{SOON, wait};
@@ -85,7 +86,7 @@ async fn a_webhook_and_a_shared_subscription_end_with_the_true_state_after_a_kil
     );
     let mut trio = Trio::ready_with(Weight::Cluster, |config| {
         config.more = webhook.clone();
-        config.mqtt = queue_of(20);
+        config.mqtt = queue_full_at(20);
         enable(config);
     });
     wait_balanced(&trio);
@@ -163,8 +164,7 @@ async fn a_webhook_and_a_shared_subscription_end_with_the_true_state_after_a_kil
 async fn a_shared_subscription_that_begins_again_at_once_gets_a_new_first_part() {
     let _permit = acquire(Weight::Node);
     let node = start(Config {
-        mqtt: "<shared-subscriptions><member-wait>0</member-wait></shared-subscriptions>"
-            .to_owned(),
+        mqtt: NO_MEMBER_WAIT.to_owned(),
         ..Config::default()
     });
     let _device = Client::connect(node.mqtt(), &Options::v5("device")).await;

@@ -8,6 +8,7 @@ use troupemq_mqtt::packet::Publish;
 
 use crate::cluster::node_loss::connect_soon;
 use crate::harness::client::{Client, Options, publish};
+use crate::harness::config::NO_GRACE_PERIOD;
 use crate::harness::permit::Weight;
 use crate::harness::trio::Trio;
 use crate::harness::{QUIET, SOON};
@@ -153,9 +154,11 @@ async fn only_a_value_that_was_overtaken_is_sent_again() {
 
 #[tokio::test]
 async fn a_session_that_leaves_before_it_has_a_correction_gets_it_on_its_return() {
-    const QUEUE: &str = "<queued-messages><max-queue-size>2</max-queue-size>\
-                         <backpressure>off</backpressure></queued-messages>";
-    let trio = Trio::ready_with(Weight::Cluster, |config| config.mqtt = QUEUE.to_owned());
+    let queue = format!(
+        "<queued-messages><max-queue-size>2</max-queue-size>{NO_GRACE_PERIOD}\
+         <backpressure>off</backpressure></queued-messages>"
+    );
+    let trio = Trio::ready_with(Weight::Cluster, |config| config.mqtt.clone_from(&queue));
     let mut device = Client::connect(trio.mqtt(0), &Options::v5("device")).await;
     for (number, was_sent) in [(1, false), (5, true)] {
         let topic = format!("state/{number}");

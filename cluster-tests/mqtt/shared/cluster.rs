@@ -10,6 +10,7 @@ use troupemq_mqtt::{QoS, ReasonCode};
 
 use crate::cluster::node_loss::connect_soon;
 use crate::harness::client::{Client, Gone, Options, publish, user_property};
+use crate::harness::config::NO_MEMBER_WAIT;
 use crate::harness::node::Node;
 use crate::harness::permit::Weight;
 use crate::harness::trio::{Trio, leader_of, wait_balanced};
@@ -257,7 +258,9 @@ async fn a_qos_2_message_that_was_begun_is_its_members_and_one_that_was_not_is_t
 
 #[tokio::test]
 async fn a_group_queues_while_one_persistent_member_exists_and_goes_with_the_last() {
-    let trio = Trio::ready(Weight::Cluster);
+    let trio = Trio::ready_with(Weight::Cluster, |config| {
+        config.mqtt = NO_MEMBER_WAIT.to_owned()
+    });
     let options = ["first", "second"].map(|name| Options::v5(name).persistent());
     for (node, options) in options.iter().enumerate() {
         member(&trio, node, options, QoS::AtLeastOnce)

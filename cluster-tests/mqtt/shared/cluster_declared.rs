@@ -6,6 +6,7 @@ use troupemq_mqtt::{Packet, QoS, ReasonCode};
 use crate::harness::client::{Client, Options, user_property};
 use crate::harness::config::Config;
 use crate::harness::hashes::shard_of;
+use crate::harness::kit::queue_full_at;
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 use crate::harness::trio::Trio;
@@ -15,8 +16,7 @@ const QUEUED: &str = "com_hivemq_messages_queued_count";
 
 fn declared(config: &mut Config, groups: &[(&'static str, &'static str)]) {
     config.declared = groups.to_vec();
-    config.mqtt =
-        "<queued-messages><max-queue-size>20</max-queue-size></queued-messages>".to_owned();
+    config.mqtt = queue_full_at(20);
 }
 
 fn queued(trio: &Trio) -> f64 {
@@ -233,6 +233,7 @@ async fn the_messages_that_end_with_the_last_member_of_an_undeclared_group_are_l
     member.subscribe("$share/g/t", QoS::AtLeastOnce).await;
     member.publish("t", b"unfinished", QoS::AtLeastOnce).await;
     assert_eq!(member.text().await, "unfinished");
+    member.unsubscribe("$share/g/t").await;
     member.disconnect().await;
     wait::until("the warning", SOON, || {
         node.stderr()

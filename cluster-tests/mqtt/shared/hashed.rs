@@ -4,7 +4,7 @@ use troupemq_mqtt::QoS::{self, AtLeastOnce, AtMostOnce, ExactlyOnce};
 
 use super::workers::{KEYS, Workers, client_id, member, publish_rounds, topic};
 use crate::harness::client::{Client, Options, publish, user_property};
-use crate::harness::config::Config;
+use crate::harness::config::{Config, NO_GRACE_PERIOD};
 use crate::harness::hashes::member_score;
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
@@ -139,7 +139,10 @@ async fn the_backlog_of_a_member_delays_no_other_and_moves_in_order_when_it_leav
 async fn only_the_messages_of_a_member_that_hangs_overflow() {
     const ROUNDS: usize = 100;
     let _permit = acquire(Weight::Node);
-    let (node, mut publisher) = start("<max-queue-size>100</max-queue-size>").await;
+    let (node, mut publisher) = start(&format!(
+        "<max-queue-size>100</max-queue-size>{NO_GRACE_PERIOD}"
+    ))
+    .await;
     let mut reports = Client::connect(node.mqtt(), &Options::v5("reports")).await;
     reports.subscribe("$dropped/#", AtMostOnce).await;
     let workers = Workers::default();

@@ -10,7 +10,7 @@ use troupemq_mqtt::QoS::{self, AtLeastOnce, ExactlyOnce};
 
 use crate::harness::SOON;
 use crate::harness::client::{Client, Options, publish};
-use crate::harness::config::Config;
+use crate::harness::config::{Config, NO_GRACE_PERIOD};
 use crate::harness::node::Node;
 use crate::harness::permit::Weight;
 use crate::harness::trio::Trio;
@@ -124,7 +124,7 @@ async fn hung_members_with_large_windows_leave_the_queue_to_a_healthy_one() {
 async fn a_hung_member_that_holds_the_whole_queue_stops_no_other() {
     for strategy in ["discard", "discard-oldest", "reject"] {
         let node = Node::ready(queues(&format!(
-            "{LARGE_WINDOW}<strategy>{strategy}</strategy>"
+            "{LARGE_WINDOW}<strategy>{strategy}</strategy>{NO_GRACE_PERIOD}"
         )));
         Case {
             hung: 1,

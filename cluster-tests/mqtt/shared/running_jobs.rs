@@ -10,7 +10,8 @@ use troupemq_mqtt::packet::{Publish, PublishAck};
 use troupemq_mqtt::{Packet, ReasonCode};
 
 use crate::harness::client::{Client, Options, publish};
-use crate::harness::config::Config;
+use crate::harness::config::{Config, NO_MEMBER_WAIT};
+use crate::harness::kit::node_with;
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 use crate::harness::trio::{Trio, leader_of, wait_balanced};
@@ -111,7 +112,7 @@ async fn the_jobs_that_the_last_member_finishes_after_unsubscribe_are_not_droppe
 #[tokio::test]
 async fn a_message_of_an_ending_queue_is_delivered_or_dropped_but_not_both() {
     let _permit = acquire(Weight::Node);
-    let node = start();
+    let node = node_with(NO_MEMBER_WAIT);
     let mut source = Client::connect(node.mqtt(), &Options::v3("source")).await;
     let mut next = member(node.mqtt(), Options::v5("next"), "$dropped/#", AtLeastOnce).await;
     for round in 0..60 {

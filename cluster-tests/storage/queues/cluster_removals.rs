@@ -8,13 +8,18 @@ use troupemq_mqtt::ReasonCode;
 
 use crate::admin::rest::api::{Api, enable, encoded};
 use crate::harness::client::{Client, Options, user_property};
-use crate::harness::config::Config;
+use crate::harness::config::{Config, NO_MEMBER_WAIT};
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 use crate::harness::trio::Trio;
 use crate::harness::{SOON, wait};
 
 pub const GROUP: &str = "$share/workers/jobs";
+
+fn shape(config: &mut Config) {
+    config.mqtt = NO_MEMBER_WAIT.to_owned();
+    enable(config);
+}
 
 /// Publishes numbers, each of which must have a subscriber.
 pub async fn fill(publisher: &mut Client, topic: &str, numbers: Range<usize>) {
@@ -168,14 +173,14 @@ async fn each_removal_is_counted(nodes: &[Node]) {
 
 #[tokio::test]
 async fn each_removal_is_counted_once_on_three_nodes() {
-    each_removal_is_counted(&Trio::ready_with(Weight::Cluster, enable).nodes).await;
+    each_removal_is_counted(&Trio::ready_with(Weight::Cluster, shape).nodes).await;
 }
 
 #[tokio::test]
 async fn each_removal_is_counted_on_one_node_also_at_its_start() {
     let _permit = acquire(Weight::Node);
     let mut config = Config::default();
-    enable(&mut config);
+    shape(&mut config);
     let mut nodes = [Node::ready(config)];
     each_removal_is_counted(&nodes).await;
 

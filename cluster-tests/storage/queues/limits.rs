@@ -7,23 +7,20 @@ use troupemq_mqtt::{QoS, ReasonCode};
 
 use super::{leave_subscribed, of_all_shards, persistent};
 use crate::harness::client::{Client, Options};
-use crate::harness::config::Config;
+use crate::harness::config::{Config, NO_GRACE_PERIOD};
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 use crate::harness::trio::Trio;
 use crate::harness::{SOON, wait};
-
-fn limit(config: &mut Config, strategy: &str, resources: &str) {
-    config.mqtt = format!(
-        "<queued-messages><max-queue-size>3</max-queue-size><strategy>{strategy}</strategy></queued-messages>"
-    );
-    config.more = format!("<resources>{resources}</resources>");
-}
+use crate::mqtt::flow::queues;
 
 fn node(strategy: &str, resources: &str) -> Node {
-    let mut config = Config::default();
-    limit(&mut config, strategy, resources);
-    Node::ready(config)
+    Node::ready(Config {
+        more: format!("<resources>{resources}</resources>"),
+        ..queues(&format!(
+            "<max-queue-size>3</max-queue-size><strategy>{strategy}</strategy>"
+        ))
+    })
 }
 
 /// Publishes one message of `bytes` for each mark, which fills its payload.
@@ -83,7 +80,12 @@ async fn a_queue_is_limited_in_bytes_under_each_strategy() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn reject_refuses_publishers_on_every_node_until_the_queue_has_capacity() {
-    let trio = Trio::ready_with(Weight::Cluster, |config| limit(config, "reject", ""));
+    let trio = Trio::ready_with(Weight::Cluster, |config| {
+        config.mqtt = queues(&format!(
+            "<max-queue-size>3</max-queue-size><strategy>reject</strategy>{NO_GRACE_PERIOD}"
+        ))
+        .mqtt;
+    });
     leave_subscribed(trio.mqtt(0), "away", "t/#").await;
     leave_subscribed(trio.mqtt(0), "member", "$share/g/shared").await;
     let mut publisher = Client::connect(trio.mqtt(1), &Options::v5("publisher")).await;

@@ -3,7 +3,7 @@
 use troupemq_mqtt::QoS;
 
 use crate::harness::client::{Client, Options, publish, user_property};
-use crate::harness::config::Config;
+use crate::harness::config::{Config, NO_GRACE_PERIOD};
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 use crate::harness::{SOON, wait};
@@ -11,9 +11,9 @@ use crate::harness::{SOON, wait};
 const MIB: usize = 1024 * 1024;
 const PAYLOAD_BYTES: usize = 3000;
 
-fn config(queue_limit: usize, strategy: &str) -> Config {
+fn config(queue_limit: usize, more: &str) -> Config {
     let mqtt = format!(
-        "<queued-messages><max-queue-size>{queue_limit}</max-queue-size><strategy>{strategy}</strategy></queued-messages>\
+        "<queued-messages><max-queue-size>{queue_limit}</max-queue-size>{more}</queued-messages>\
          <receive-maximum><server-receive-maximum>500</server-receive-maximum></receive-maximum>"
     );
     Config {
@@ -74,7 +74,7 @@ async fn queued_messages_take_little_memory_and_come_in_order_after_a_kill() {
     let _permit = acquire(Weight::Node);
     let mut node = Node::ready(Config {
         addons: false,
-        ..config(ALL, "discard")
+        ..config(ALL, "")
     });
     let mut sessions = Vec::new();
     for number in 0..SESSIONS {
@@ -149,7 +149,7 @@ async fn queued_messages_are_delivered_in_in_memory_mode() {
     let more = "<persistence><mode>in-memory</mode></persistence>".to_owned();
     let node = Node::ready(Config {
         more,
-        ..config(1000, "discard")
+        ..config(1000, "")
     });
     let options = offline(&node, "s", "t").await;
     let mut publisher = Client::connect(node.mqtt(), &Options::v5("publisher")).await;
@@ -166,7 +166,10 @@ async fn queued_messages_are_delivered_in_in_memory_mode() {
 async fn the_oldest_is_discarded_and_reported_whole_from_disk() {
     const LIMIT: usize = 300;
     let _permit = acquire(Weight::Node);
-    let mut node = Node::ready(config(LIMIT, "discard-oldest"));
+    let mut node = Node::ready(config(
+        LIMIT,
+        &format!("<strategy>discard-oldest</strategy>{NO_GRACE_PERIOD}"),
+    ));
     let options = offline(&node, "s", "t").await;
     let mut publisher = Client::connect(node.mqtt(), &Options::v5("publisher")).await;
     fill(&mut publisher, "t", 0..LIMIT, 300).await;
@@ -198,7 +201,7 @@ async fn the_oldest_is_discarded_and_reported_whole_from_disk() {
 #[tokio::test]
 async fn messages_that_expire_on_disk_are_reported_whole() {
     let _permit = acquire(Weight::Node);
-    let node = Node::ready(config(1000, "discard"));
+    let node = Node::ready(config(1000, ""));
     let options = offline(&node, "s", "t").await;
     let mut watcher = Client::connect(node.mqtt(), &Options::v5("watcher")).await;
     watcher.subscribe("$expired/#", QoS::AtLeastOnce).await;
@@ -227,7 +230,7 @@ async fn messages_that_expire_on_disk_are_reported_whole() {
 #[tokio::test]
 async fn a_shared_subscription_keeps_its_queue_on_disk_and_gives_it_out_in_order() {
     let _permit = acquire(Weight::Node);
-    let mut node = Node::ready(config(5000, "discard"));
+    let mut node = Node::ready(config(5000, ""));
     let options = offline(&node, "s", "$share/g/t").await;
     let mut publisher = Client::connect(node.mqtt(), &Options::v5("publisher")).await;
     fill(&mut publisher, "t", 0..3000, 300).await;
@@ -253,7 +256,7 @@ async fn large_messages_wait_on_disk() {
     let _permit = acquire(Weight::Node);
     let mut node = Node::ready(Config {
         addons: false,
-        ..config(1000, "discard")
+        ..config(1000, "")
     });
     let before = node.resident_bytes();
     let options = offline(&node, "s", "t").await;

@@ -6,6 +6,7 @@ use tempfile::TempDir;
 
 use super::{SHORT, WITHIN, bench, failures, figure, fine, mosquitto, play};
 use crate::harness::config::Config;
+use crate::harness::kit::queue_full_at;
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 use crate::harness::script::{interop_skipped, run, start};
@@ -16,9 +17,8 @@ const REFUSED: &str = "troupemq_connects_refused_total";
 #[test]
 fn the_exit_code_is_1_if_the_server_loses_acknowledged_messages() {
     let _permit = acquire(Weight::Node);
-    let queues = "<queued-messages><max-queue-size>10</max-queue-size><strategy>discard</strategy></queued-messages>";
     let node = Node::ready(Config {
-        mqtt: queues.to_owned(),
+        mqtt: queue_full_at(10),
         ..Config::default()
     });
     for version in ["3.1.1", "5"] {
