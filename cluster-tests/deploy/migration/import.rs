@@ -6,6 +6,7 @@ use troupemq_mqtt::{QoS, ReasonCode};
 
 use super::site::{Site, assert_says, local};
 use crate::harness::client::{Client, ConnectError, Options};
+use crate::harness::config::{GRACE_PERIOD, NO_GRACE_PERIOD};
 use crate::harness::permit::{Weight, acquire};
 use crate::harness::ports::reserve;
 use crate::harness::script::interop_skipped;
@@ -278,6 +279,9 @@ async fn forbidden_messages_take_no_space_in_an_offline_queue() {
         ),
     );
     site.shell(IMPORT);
+    let imported = site.read(IMPORTED);
+    assert!(imported.contains(GRACE_PERIOD), "{imported}");
+    site.put(IMPORTED, imported.replace(GRACE_PERIOD, NO_GRACE_PERIOD));
     let _node = site.start_node(IMPORTED);
     let readers = [
         (

@@ -110,7 +110,12 @@ pub(super) const QUEUES: &[Row] = &[
     Row {
         config: "max_queued_messages 3",
         checks: &[
-            same(Offline, "1 2 3"),
+            differs(
+                Offline,
+                "1 2 3",
+                "1 2 3 4 5 6",
+                ":3: max_queued_messages: a persistent session's queue can exceed",
+            ),
             differs(
                 Stalled,
                 "23",
@@ -186,7 +191,12 @@ pub(super) const QUEUES: &[Row] = &[
     },
     Row {
         config: "include_dir conf.d",
-        checks: &[same(Offline, "1 2")],
+        checks: &[differs(
+            Stalled,
+            "22",
+            "2",
+            "queue.conf:1: max_queued_messages: unacknowledged",
+        )],
     },
 ];
 

@@ -141,6 +141,12 @@ const OF_OPTIONS: &[(&str, &[When], &str)] = &[
         "unacknowledged messages count towards the limit, so a connected subscriber's queue can be full earlier",
     ),
     (
+        "max_queued_messages",
+        &[Absent, POSITIVE],
+        "a persistent session's queue can exceed the limit for a grace period of 300 s; \
+         to prevent that, set <grace-period> to 0",
+    ),
+    (
         "memory_limit",
         &[Absent],
         "a node refuses or drops messages at its limits for memory and disk; see docs/limits.md",
@@ -184,6 +190,7 @@ const OF_OPTIONS: &[(&str, &[When], &str)] = &[
 const OF_ALL: &[&str] = &[
     "a client that publishes to a topic with a leading $ is disconnected, unless a bridge names it",
     "an offline member of a shared subscription gets no share of its messages",
+    "a shared subscription keeps queueing for the grace period after its last member has disconnected",
     "a connection's will is also published when a new connection resumes its session",
     "a client whose will has a topic with a leading $ is refused, except for a bridge's state",
     "the Keep Alive timeout is exactly 1.5 times the interval, which can be a few seconds earlier",

@@ -13,6 +13,8 @@ const PACKET_SIZE_MAX: i64 = 268_435_460;
 const QUEUED_DEFAULT: i64 = 1000;
 /// Mosquitto's default for `max_inflight_messages`.
 pub(super) const IN_FLIGHT_DEFAULT: i64 = 20;
+/// As in the built-in configuration.
+const GRACE_PERIOD_S: u32 = 300;
 /// The node's default Receive Maximum.
 pub(super) const RECEIVE_MAXIMUM: i64 = 1024;
 /// Mosquitto waits for CONNECT for 1.5 times a Keep Alive of 60 s.
@@ -102,6 +104,7 @@ fn convert_queues(global: &mut Options, root: &mut Xml, output: &mut Output) {
         "mqtt/queued-messages/max-queue-size",
         queued + raised_window,
     );
+    root.set("mqtt/queued-messages/grace-period", GRACE_PERIOD_S);
     root.set("mqtt/queued-messages/backpressure", "off");
     root.set_some("mqtt/queued-messages/max-in-flight", in_flight);
     // A lower value would disconnect the publishers that ignore it, which Mosquitto serves.
