@@ -1,8 +1,8 @@
-//! A shared subscription keeps its queue while it waits for a member whose connection a node has
-//! ended.
+//! A shared subscription keeps its queue while it waits for a member whose connection has ended.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
+use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 use troupemq_mqtt::QoS::AtLeastOnce;
@@ -10,11 +10,12 @@ use troupemq_mqtt::ReasonCode;
 
 use crate::cluster::faults::kit::resume;
 use crate::harness::client::{Client, Options, Session, user_property};
-use crate::harness::config::Config;
+use crate::harness::config::{Config, NO_GRACE_PERIOD};
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 use crate::harness::trio::{Trio, leader_of};
 use crate::harness::{SOON, wait};
+use crate::mqtt::flow::queues;
 use crate::storage::queues::cluster_removals::{GROUP, counted, fill};
 
 const ENDED: &str = "shared-subscription-ended";
@@ -201,4 +202,60 @@ async fn the_queue_ends_and_is_reported_if_no_member_returns_in_time() {
             .then_some(())
     })
     .await;
+}
+
+#[tokio::test]
+async fn a_group_waits_for_the_grace_period_however_its_only_member_leaves() {
+    const GRACE_PERIOD: Duration = Duration::from_secs(2);
+    let _permit = acquire(Weight::Node);
+    let shipped = Node::ready(Config::default());
+    let brief = Node::ready(queues("<grace-period>2</grace-period>"));
+    let leave = async |node: &Node, topic: &str, filter: &str| {
+        let mut old = Client::connect(node.mqtt(), &worker("old")).await;
+        old.subscribe(filter, AtLeastOnce).await;
+        let mut publisher = Client::connect(node.mqtt(), &Options::v5("publisher")).await;
+        fill(&mut publisher, topic, 0..20).await;
+        let left = Instant::now();
+        match topic {
+            "crash" => drop(old.reset()),
+            _ => drop(old.disconnect().await),
+        }
+        (publisher, left)
+    };
+    for (topic, ended) in [("crash", 20), ("restart", 40)] {
+        let filter = format!("$share/workers/{topic}");
+        let (mut publisher, _) = leave(&shipped, topic, &filter).await;
+        wait_without_members(&[&shipped]);
+        fill(&mut publisher, topic, 20..30).await;
+        let mut new = Client::connect(shipped.mqtt(), &worker("new")).await;
+        new.subscribe(&filter, AtLeastOnce).await;
+        drain(&mut new, 0..30).await;
+        new.disconnect().await;
+
+        let (_, left) = leave(&brief, topic, &filter).await;
+        wait::until("the group ends with its grace period", SOON, || {
+            (counted(std::slice::from_ref(&brief), ENDED) == ended).then_some(())
+        });
+        assert!(left.elapsed() > GRACE_PERIOD / 2, "{topic}");
+    }
+}
+
+#[tokio::test]
+async fn a_group_ends_at_once_with_unsubscribe_and_without_a_grace_period_with_disconnect() {
+    let _permit = acquire(Weight::Node);
+    for (config, unsubscribes) in [(Config::default(), true), (queues(NO_GRACE_PERIOD), false)] {
+        let nodes = [Node::ready(config)];
+        let mut last = join(Client::connect(nodes[0].mqtt(), &worker("last")).await).await;
+        let mut publisher = Client::connect(nodes[0].mqtt(), &Options::v5("publisher")).await;
+        fill(&mut publisher, "jobs", 0..20).await;
+        if unsubscribes {
+            last.unsubscribe(GROUP).await;
+        }
+        last.disconnect().await;
+        wait::until("the group ends", SOON, || {
+            (counted(&nodes, ENDED) == 20).then_some(())
+        });
+        let code = publisher.publish("jobs", b"late", AtLeastOnce).await;
+        assert_eq!(code, ReasonCode::NoMatchingSubscribers);
+    }
 }

@@ -100,12 +100,17 @@ impl ResourceSettings {
 
     /// Adds the values of `<mqtt>` that `Settings` has no field for.
     pub(crate) fn with_queue_settings(self, mqtt: &View<'_>) -> Self {
+        let grace_period_s = mqtt.get(GRACE_PERIOD);
+        let member_wait_s = match grace_period_s {
+            0 => MEMBER_WAIT_DEFAULT_S,
+            seconds => seconds,
+        };
         Self {
             reject_when_full: mqtt.at(STRATEGY).effective().as_deref() == Some(REJECT),
             backpressure: mqtt.choice(BACKPRESSURE, BACKPRESSURE_MODES),
             max_in_flight: mqtt.optional(MAX_IN_FLIGHT),
-            grace_period_s: mqtt.get(GRACE_PERIOD),
-            member_wait_s: mqtt.get(MEMBER_WAIT),
+            grace_period_s,
+            member_wait_s: mqtt.optional(MEMBER_WAIT).unwrap_or(member_wait_s),
             ..self
         }
     }
@@ -341,25 +346,23 @@ mod tests {
     }
 
     #[test]
-    fn the_wait_for_members_is_read_and_printed() {
-        let text = "<hivemq><listeners><tcp-listener><port>1883</port><bind-address>127.0.0.1</bind-address></tcp-listener>\
-                    </listeners><mqtt><shared-subscriptions><member-wait>5</member-wait></shared-subscriptions></mqtt></hivemq>";
-        let config = Schema::new()
-            .with::<ResourceSettings>()
-            .parse(text.as_bytes(), "c.xml", &|_| None)
-            .unwrap();
-        assert_eq!(
-            config.section(),
-            Some(&ResourceSettings {
-                member_wait_s: 5,
-                ..Default::default()
-            })
-        );
-        assert!(
-            config.render().contains(&line(MEMBER_WAIT, "5 s")),
-            "{}",
-            config.render()
-        );
+    fn the_wait_for_members_is_the_grace_period_unless_it_is_set() {
+        let grace = "<queued-messages><grace-period>300</grace-period></queued-messages>";
+        let wait = "<shared-subscriptions><member-wait>0</member-wait></shared-subscriptions>";
+        for (mqtt, seconds) in [("", 60), (grace, 300), (&format!("{grace}{wait}"), 0)] {
+            let text = format!(
+                "<hivemq><listeners><tcp-listener><port>1883</port><bind-address>127.0.0.1</bind-address></tcp-listener>\
+                 </listeners><mqtt>{mqtt}</mqtt><resources/></hivemq>"
+            );
+            let config = Schema::new()
+                .with::<ResourceSettings>()
+                .parse(text.as_bytes(), "c.xml", &|_| None)
+                .unwrap();
+            let resources = config.section::<ResourceSettings>().unwrap();
+            assert_eq!(resources.member_wait_s, seconds, "{mqtt}");
+            let printed = line(MEMBER_WAIT, format!("{seconds} s"));
+            assert!(config.render().contains(&printed), "{}", config.render());
+        }
     }
 
     #[test]

@@ -138,3 +138,6 @@ pub const CLUSTER_EVENTS: u16 = 9;
 pub const SHARED_TICKETS: u16 = 9;
 /// Nodes compare the history of their data.
 pub const DATA_HISTORY: u16 = 9;
+
+/// With a grace period, a shared subscription also waits for a member that sends DISCONNECT.
+pub(crate) const DISCONNECT_WAITS: u16 = 10;

@@ -94,6 +94,8 @@ fn file(plan: &Plan) -> String {
                {window}
              </queued-messages>
              <shared-subscriptions>
+               <!-- A drawn grace period can be shorter than the time that a member is away. -->
+               <member-wait>60</member-wait>
                <group><name>{BY_PUBLISHER}</name><strategy>hash_clientid</strategy></group>
                <group><name>{BY_TOPIC}</name><strategy>hash_topic</strategy></group>
              </shared-subscriptions>

@@ -55,7 +55,7 @@ fn after_outage(ending: Command) -> (Bench, Disk) {
 }
 
 #[test]
-fn a_group_waits_unless_its_member_sent_disconnect() {
+fn in_version_9_a_group_waits_unless_its_member_sent_disconnect() {
     let clean_start = ConnectCommand {
         clean_start: true,
         ..connect("c", on(2, 1, 1))
@@ -85,6 +85,17 @@ fn a_group_waits_unless_its_member_sent_disconnect() {
         configure(&mut bench);
         bench.run(command.clone());
         assert_eq!(bench.state.waiting_groups().count(), waits, "{command:?}");
+    }
+}
+
+#[test]
+fn with_a_grace_period_a_group_also_waits_after_disconnect() {
+    for (version, grace_s, waits) in [(10, 300, 1), (10, 0, 0), (9, 300, 0)] {
+        let mut bench = with_worker(Some(60), QoS::AtLeastOnce);
+        bench.run(Extension::Configure { version, grace_s }.into());
+        bench.run(ended(Initiator::Client, Some(ReasonCode::Success)));
+        let count = bench.state.waiting_groups().count();
+        assert_eq!(count, waits, "version {version}, {grace_s} s");
     }
 }
 

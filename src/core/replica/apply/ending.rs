@@ -137,6 +137,7 @@ impl State {
         self.return_unsent(scope, client);
         let is_awaited = if self.rules.has(since::MEMBER_WAITS) {
             ending.initiator != Initiator::Client
+                || (self.rules.has(since::DISCONNECT_WAITS) && self.rules.grace_s > 0)
         } else {
             ending.waits_in_version_8
         };

@@ -1,4 +1,4 @@
-//! Shared subscriptions that wait for members whose connections ended without DISCONNECT.
+//! Shared subscriptions that wait for members whose connections have ended.
 //!
 //! The wait is state of the member's shard, and not of the queue's. So it begins in the log entry
 //! that ends the member's session, and no routing table is ever without the shared subscription.
