@@ -20,14 +20,17 @@ async fn all_nodes_refuse_at_the_lowest_mark_and_resume_after_deletions() {
     assert_eq!(trio.nodes[0].metric(FULL), 0.0);
     // Growth takes the cluster well beyond the mark, whatever its connections do.
     let code = publisher
-        .publish_retained("fill/0", &vec![7; 100_000], QoS::AtLeastOnce)
+        .publish_retained("fill/0", &vec![7; 150_000], QoS::AtLeastOnce)
         .await;
     assert!(!code.is_error());
 
     let new = Options::v5("new").persistent();
-    for address in trio.all_mqtt() {
-        work(address, &known).await;
-        assert!(connect(address, &new).await.is_none());
+    for node in &trio.nodes {
+        wait::until("the node has the report of node3", SOON, || {
+            (node.status()?["memory"]["node3"]["percent"].as_u64()? > 105).then_some(())
+        });
+        work(node.mqtt(), &known).await;
+        assert!(connect(node.mqtt(), &new).await.is_none());
     }
     for number in 0..count / 2 {
         let topic = format!("fill/{number}");

@@ -7,7 +7,7 @@ use bytestring::ByteString;
 use futures_util::future::try_join_all;
 use tokio::time::Instant;
 use troupemq_cluster::SubmitError;
-use troupemq_core::replica::{Extension, Identity, State, Subject, since};
+use troupemq_core::replica::{Extension, Identity, Outcome, State, Subject, since};
 use troupemq_core::signal::ConnectionFacts;
 
 use super::Admin;
@@ -167,14 +167,20 @@ impl Admin {
         };
         let command = self.guard(&session.connection, remove);
         let started = Instant::now();
-        while let Err(error) = self.cluster.submit(shard, command.clone()).await {
-            if started.elapsed() > RETRY_TIME {
-                return Err(error);
+        let outcome = loop {
+            match self.cluster.submit(shard, command.clone()).await {
+                Ok(outcome) => break outcome,
+                Err(error) if started.elapsed() > RETRY_TIME => return Err(error),
+                Err(_) => tokio::time::sleep(RETRY_INTERVAL).await,
             }
-            tokio::time::sleep(RETRY_INTERVAL).await;
-        }
+        };
+        // The client may have started a new session right after the deletion.
+        let is_gone = |state: &State| {
+            state.stored_session(client).is_none()
+                || (!matches!(outcome, Outcome::Stale) && state.is_replaced(&session.connection))
+        };
         self.cluster
-            .read(shard, |state| state.stored_session(client).is_none())
+            .read(shard, is_gone)
             .ok_or(SubmitError::Unknown)
     }
 }
