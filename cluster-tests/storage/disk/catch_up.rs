@@ -2,9 +2,10 @@
 
 use std::process::Command;
 
+use serde_json::json;
 use troupemq_mqtt::{QoS, ReasonCode};
 
-use super::reserve::{LONG_QUEUES, fill};
+use super::reserve::{LONG_QUEUES, disk_health, fill};
 use super::segments::bytes_in;
 use super::volume::Volume;
 use super::{MIB, create_session, drain, payload};
@@ -132,7 +133,10 @@ async fn a_node_that_was_away_drops_its_old_copy_and_catches_up_after_a_crash_wi
     volumes[2].fill_except(10 * MIB);
     trio.nodes[2].launch();
     wait_for_shortage(&trio.nodes[2]);
-    assert!(trio.nodes[2].stderr().contains(DROPPED));
+    // Missed entries can be refused first, before the leader has purged its log.
+    wait::until("the node drops its copy", SOON, || {
+        trio.nodes[2].stderr().contains(DROPPED).then_some(())
+    });
     trio.nodes[2].kill();
     volumes[2].remove_filler();
     trio.nodes[2].launch();
@@ -147,6 +151,9 @@ async fn a_node_that_was_away_drops_its_old_copy_and_catches_up_after_a_crash_wi
             (node.metric("troupemq_disk_available_bytes") > 24e6).then_some(())
         });
     }
+    wait::until("node1 has its peer's report of that", SOON, || {
+        (disk_health(&trio.nodes[0])["details"]["full-nodes"] == json!([])).then_some(())
+    });
     let numbers = fill_large(&trio).await;
     trio.nodes[2].launch();
     trio.wait_ready_one(2);

@@ -19,7 +19,7 @@ const FULL: &str = "troupemq_disk_full";
 pub(super) const LONG_QUEUES: &str =
     "<queued-messages><max-queue-size>1000000</max-queue-size></queued-messages>";
 
-fn disk_health(node: &Node) -> serde_json::Value {
+pub(super) fn disk_health(node: &Node) -> serde_json::Value {
     serde_json::from_str(
         &http::get(node.http(), "/api/v1/health/disk")
             .expect("the node is running")

@@ -122,7 +122,9 @@ async fn the_mark_refuses_new_items_with_their_cause_and_one_setting_moves_it() 
         node.stop();
         node.config.more = mark(value);
         node.start();
-        assert!(counted(&node, "retained") > count as u64 * 16_000);
+        wait::until("the retained messages are counted", SOON, || {
+            (counted(&node, "retained") > count as u64 * 16_000).then_some(())
+        });
         known_devices_work(&node).await;
         assert_eq!(connect(node.mqtt(), &new).await.is_some(), has_room);
     }

@@ -52,6 +52,18 @@ fn the_fullest_node_decides_and_new_items_are_refused_first() {
 }
 
 #[test]
+fn a_flood_of_clean_sessions_stops_at_the_reserve() {
+    for (used_mib, has_room) in [(895, true), (896, false)] {
+        let mut flooded = status(100, 0, used_mib);
+        flooded.connection_bytes = 40 * MIB;
+        flooded.stored.wills = 24 * MIB;
+        let room = room(flooded, flooded);
+        assert_eq!(room.has_room(CleanSession), has_room);
+        assert!(room.has_room(Transient) && room.admit_socket());
+    }
+}
+
+#[test]
 fn sockets_between_two_samples_leave_room_for_messages() {
     let room = room(status(100, 0, 940), status(0, 0, 20));
     let sockets = (0..10_000).filter(|_| room.admit_socket()).count() as u64;

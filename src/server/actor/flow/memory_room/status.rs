@@ -146,6 +146,14 @@ impl MemoryStatus {
         self.growth_room_bytes().max(guaranteed)
     }
 
+    /// Clean sessions stop at the reserve, so that a flood of them stays well above the limit for
+    /// sockets. Only a sixteenth of the memory in connections and Wills may reach into it.
+    fn clean_session_room_bytes(&self) -> u64 {
+        let taken = self.connection_bytes + self.stored.wills;
+        let guaranteed = (self.limit_bytes / 16).saturating_sub(taken);
+        self.free_beyond(8).max(guaranteed.min(self.free_beyond(6)))
+    }
+
     /// The bytes that the whole cluster may still add to this node.
     fn allowance(&self, need: Need) -> u64 {
         let (counted, eighths) = match need {
@@ -153,7 +161,7 @@ impl MemoryStatus {
             Need::Growth => (self.growth_room_bytes(), 8),
             Need::Backlog => (self.queue_room_bytes(), 8),
             Need::Restore => (u64::MAX, 8),
-            Need::CleanSession => (u64::MAX, 6),
+            Need::CleanSession => return self.clean_session_room_bytes(),
             Need::Transient => (u64::MAX, 4),
         };
         // The last items may exceed a limit a little. Otherwise they would be refused for good
