@@ -80,6 +80,23 @@ impl MemoryLimit {
         ["sh", "-c", script, self.group.to_str().unwrap()].map(str::to_owned)
     }
 
+    /// Takes this much of the group's memory, until the result is dropped.
+    #[cfg(target_os = "linux")]
+    pub fn occupy(&self, bytes: u64) -> fs::File {
+        use rustix::fs::{MemfdFlags, memfd_create};
+
+        let file = fs::File::from(memfd_create("ballast", MemfdFlags::CLOEXEC).unwrap());
+        let [shell, arguments @ ..] = self.wrapper();
+        // The kernel charges the pages to the group of their writer.
+        let written = process::Command::new(shell)
+            .args(arguments)
+            .args(["head", "-c", &bytes.to_string(), "/dev/zero"])
+            .stdout(file.try_clone().unwrap())
+            .status();
+        assert!(written.unwrap().success());
+        file
+    }
+
     /// How many processes the kernel has killed at the limit.
     pub fn oom_kills(&self) -> u64 {
         self.figure(self.version.events, "oom_kill")

@@ -183,45 +183,42 @@ async fn the_backup_of_a_full_cluster_is_restored_whole_beyond_the_mark() {
     });
 }
 
-mod slow {
-    use super::*;
-
-    #[tokio::test]
-    async fn a_restore_that_does_not_fit_stops_and_is_completed_with_more_memory() {
-        const TOPICS: u64 = 640;
-        let _permit = acquire(Weight::Cluster);
-        let mut config = Config::default();
-        with_api(&mut config);
-        let mut small = Node::new(config);
-        if !small.limit_memory(128 * MIB) {
-            return;
-        }
-        small.start();
-        let source = lone_node(|_| {});
-        let mut client = Client::connect(source.mqtt(), &Options::v5("filler")).await;
-        for number in 0..TOPICS {
-            let payload = format!("{number:08}").repeat(25_000);
-            client
-                .publish_retained(&format!("fill/{number}"), payload.as_bytes(), AtLeastOnce)
-                .await;
-        }
-        let uploaded = backup::upload(&small, &backup::download(&source, &backup::create(&source)));
-        drop(source);
-        let stopped = backup::try_restore(&small, &uploaded).to_string();
-        assert!(
-            stopped.contains("memory reserve") && stopped.contains("restoring again"),
-            "{stopped}"
-        );
-        assert_eq!(small.memory_limit().oom_kills(), 0);
-
-        small.stop();
-        // The next start is outside the cgroup.
-        small.within.clear();
-        small.start();
-        backup::restore(&small, &uploaded);
-        assert_eq!(
-            Api::of(&small).json("mqtt/totals").await["retained"],
-            TOPICS
-        );
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn a_restore_that_does_not_fit_stops_and_is_completed_with_more_memory() {
+    const TOPICS: u64 = 200;
+    let _permit = acquire(Weight::Cluster);
+    let mut config = Config::default();
+    with_api(&mut config);
+    let mut small = Node::new(config);
+    if !small.limit_memory(256 * MIB) {
+        return;
     }
+    small.start();
+    let source = lone_node(|_| {});
+    let mut client = Client::connect(source.mqtt(), &Options::v5("filler")).await;
+    for number in 0..TOPICS {
+        let payload = format!("{number:08}").repeat(25_000);
+        client
+            .publish_retained(&format!("fill/{number}"), payload.as_bytes(), AtLeastOnce)
+            .await;
+    }
+    let uploaded = backup::upload(&small, &backup::download(&source, &backup::create(&source)));
+    drop(source);
+    // This leaves the reserve of 32 MiB and 10 MiB more. The messages take 44 MiB.
+    let limit = small.memory_limit();
+    let ballast = limit.occupy(214 * MIB - limit.anonymous_bytes());
+    let stopped = backup::try_restore(&small, &uploaded).to_string();
+    assert!(
+        stopped.contains("memory reserve") && stopped.contains("restoring again"),
+        "{stopped}"
+    );
+    assert_eq!(small.memory_limit().oom_kills(), 0);
+
+    drop(ballast);
+    backup::restore(&small, &uploaded);
+    assert_eq!(
+        Api::of(&small).json("mqtt/totals").await["retained"],
+        TOPICS
+    );
 }

@@ -56,7 +56,7 @@ mod slow {
         const FULL: Scale = Scale {
             weight: Weight::Whole,
             limit_bytes: 1024 * MIB,
-            rounds: 24,
+            rounds: 48,
             devices: 600,
             sessions: 350_000,
             deleted: 100_000,
