@@ -26,6 +26,8 @@ pub struct MemoryUse {
     pub limit_bytes: u64,
     /// The use of that group without its file cache, or else the process's anonymous memory.
     pub used_bytes: u64,
+    /// The part of that in the kernel's socket buffers. Only cgroup v2 includes them.
+    pub socket_bytes: u64,
 }
 
 /// `None` if the operating system does not report it.

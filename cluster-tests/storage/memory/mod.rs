@@ -2,7 +2,9 @@
 
 mod abandoned;
 mod ageing;
+mod broadcasts;
 mod buffers;
+mod cgroup_v2;
 mod cluster_abandoned;
 mod cluster_mark;
 mod cluster_return;

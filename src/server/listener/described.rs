@@ -111,6 +111,10 @@ impl Transport for Described {
         self.inner.limit_buffers(room);
     }
 
+    fn reset_for_memory(&self) -> bool {
+        self.inner.reset_for_memory()
+    }
+
     fn take_heard(&mut self) -> bool {
         self.inner.take_heard()
     }

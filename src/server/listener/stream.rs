@@ -47,6 +47,10 @@ pub(super) trait PeerActivity {
     fn send_tcp_ack(&self) {}
     /// See `Transport::limit_buffers`.
     fn limit_buffers(&mut self, _room: &Arc<BufferRoom>) {}
+    /// See `Transport::reset_for_memory`.
+    fn reset_for_memory(&self) -> bool {
+        false
+    }
     /// See `BufferRoom::send_bytes`.
     fn send_bytes(&self) -> usize {
         usize::MAX
@@ -72,6 +76,12 @@ impl PrefixedStream {
     #[doc(hidden)]
     pub fn limit_buffers(&mut self, room: &Arc<BufferRoom>) {
         self.limit = Some(SocketLimit::new(Arc::clone(room)));
+    }
+
+    fn reset_for_memory(&self) -> bool {
+        self.limit
+            .as_ref()
+            .is_some_and(|limit| limit.reset_for_memory(&self.stream))
     }
 
     fn send_bytes(&self) -> usize {
@@ -212,6 +222,10 @@ impl PeerActivity for Socket {
         self.stream_mut().limit_buffers(room);
     }
 
+    fn reset_for_memory(&self) -> bool {
+        self.stream().reset_for_memory()
+    }
+
     fn send_bytes(&self) -> usize {
         self.stream().send_bytes()
     }
@@ -302,6 +316,10 @@ impl Transport for StreamTransport {
 
     fn limit_buffers(&mut self, room: &Arc<BufferRoom>) {
         self.socket.limit_buffers(room);
+    }
+
+    fn reset_for_memory(&self) -> bool {
+        self.socket.reset_for_memory()
     }
 
     fn send_tcp_ack(&self) {

@@ -42,21 +42,24 @@ pub(super) fn measure() -> Option<MemoryUse> {
     });
     let of_group = limited.and_then(|(_, statistics)| read(statistics.as_ref()?, group_bytes));
     let of_process = || Some(read(process.as_ref()?, anonymous_pages)? * procfs::page_size());
+    let (used_bytes, socket_bytes) = of_group.or_else(|| Some((of_process()?, 0)))?;
     Some(MemoryUse {
         limit_bytes: limited.map(|(bytes, _)| bytes).or(*machine_bytes)?,
-        used_bytes: of_group.or_else(of_process)?,
+        used_bytes,
+        socket_bytes,
     })
 }
 
 /// The kernel generates such a file anew for each read from its start.
-fn read(file: &File, parse: impl FnOnce(&str) -> Option<u64>) -> Option<u64> {
+fn read<T>(file: &File, parse: impl FnOnce(&str) -> Option<T>) -> Option<T> {
     let mut buffer = [0; 4096];
     let length = file.read_at(&mut buffer, 0).ok()?;
     parse(str::from_utf8(buffer.get(..length)?).ok()?)
 }
 
-/// Anonymous memory, tmpfs and socket buffers. In cgroup v1, the limit does not cover the last.
-fn group_bytes(statistics: &str) -> Option<u64> {
+/// The sum of anonymous memory, tmpfs and socket buffers, and the last alone. In cgroup v1, the
+/// limit does not cover socket buffers.
+fn group_bytes(statistics: &str) -> Option<(u64, u64)> {
     let value = |name: &str| {
         let of_line = |line: &str| {
             line.strip_prefix(name)?
@@ -67,9 +70,11 @@ fn group_bytes(statistics: &str) -> Option<u64> {
         statistics.lines().find_map(of_line)
     };
     if statistics.starts_with("anon ") {
-        Some(value("anon")? + value("shmem").unwrap_or(0) + value("sock").unwrap_or(0))
+        let sockets = value("sock").unwrap_or(0);
+        let used = value("anon")? + value("shmem").unwrap_or(0) + sockets;
+        Some((used, sockets))
     } else {
-        Some(value("total_rss")? + value("total_shmem").unwrap_or(0))
+        Some((value("total_rss")? + value("total_shmem").unwrap_or(0), 0))
     }
 }
 
@@ -87,7 +92,10 @@ mod tests {
     fn the_file_cache_is_left_out() {
         let v1 = "cache 9000\nrss 7\nshmem 3\ntotal_rss_huge 5\ntotal_rss 100\ntotal_shmem 20\n";
         let v2 = "anon 100\nfile 9000\nkernel 70\nsock 3\nshmem 20\nanon_thp 5\n";
-        assert_eq!([v1, v2, ""].map(group_bytes), [Some(120), Some(123), None]);
+        assert_eq!(
+            [v1, v2, ""].map(group_bytes),
+            [Some((120, 0)), Some((123, 3)), None]
+        );
         assert_eq!(anonymous_pages("9000 500 120 30 0 800 0\n"), Some(380));
     }
 

@@ -67,6 +67,7 @@ impl Client {
             ClientItem::Settle { done } => self.begin_takeover_flush(done),
             ClientItem::Timeout => {
                 // This is also `ClientItem::RECHECK`.
+                self.close_for_memory(ctx);
                 self.refresh_permissions();
                 self.recheck_grammar_permissions();
                 self.serve_inspections();

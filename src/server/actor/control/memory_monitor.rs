@@ -69,6 +69,7 @@ impl Monitor {
         let room = node.memory_room();
         room.sample((node.id(), status), &peers, mono_ms);
         node.fit_buffers(room.spare_bytes());
+        node.memory().buffers.sample_sockets(measured.socket_bytes);
         // Every node holds the broadcasts of all nodes.
         node.limits
             .broadcasts

@@ -10,6 +10,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicI64, AtomicU32, AtomicUsize};
 use std::time::Duration;
 
+use super::socket_excess::SocketExcess;
+
 /// This part of the budget always counts as available, so that messages flow within the reserve.
 const FLOOR_PARTS: usize = 16;
 /// Busy sockets divide this part of the spare memory. It is small because a connection has several
@@ -36,6 +38,7 @@ pub struct BufferRoom {
     samples: AtomicU32,
     pub(crate) sending: BusySockets,
     pub(crate) receiving: BusySockets,
+    pub(crate) socket_excess: SocketExcess,
 }
 
 impl BufferRoom {
@@ -48,6 +51,7 @@ impl BufferRoom {
             samples: AtomicU32::new(0),
             sending: BusySockets::new(),
             receiving: BusySockets::new(),
+            socket_excess: SocketExcess::default(),
         })
     }
 
@@ -66,6 +70,14 @@ impl BufferRoom {
             .sample(size(spare_bytes) / SEND_PARTS, is_new_period);
         self.receiving
             .sample(size(spare_bytes) / RECEIVE_PARTS, is_new_period);
+    }
+
+    /// Adds the size of all the kernel's socket buffers to the last sample. They may take the spare
+    /// memory, and always the floor.
+    pub(crate) fn sample_sockets(&self, held_bytes: u64) {
+        let lacking = self.spare_bytes.load(Relaxed).min(0).unsigned_abs();
+        let above_floor = held_bytes.saturating_sub(self.floor_bytes() as u64);
+        self.socket_excess.set(above_floor.min(lacking));
     }
 
     /// The present limit of a buffer that may hold `max_bytes` while the whole budget is available.
@@ -205,6 +217,18 @@ mod tests {
         assert_eq!(room.send_bytes(), 1 << 18);
         room.sample(-1, 0);
         assert_eq!(room.send_bytes(), SOCKET_BYTES_MIN);
+    }
+
+    #[test]
+    fn socket_buffers_may_take_the_spare_memory_and_always_the_floor() {
+        let room = BufferRoom::new(1600);
+        for (spare, held, excess) in [(0, 900, 0), (-50, 900, 50), (-500, 130, 30), (-500, 100, 0)]
+        {
+            room.sample(spare, 0);
+            room.sample_sockets(held);
+            let freed = (0..1000).take_while(|_| room.socket_excess.free(1));
+            assert_eq!(freed.count(), excess, "{spare} spare, {held} held");
+        }
     }
 
     #[test]

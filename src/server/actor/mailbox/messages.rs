@@ -51,8 +51,8 @@ pub enum ClientItem {
 }
 
 impl ClientItem {
-    /// Gives the actor a turn, in which it checks its permissions and serves the admin service. An
-    /// early timeout has no other effect.
+    /// Gives the actor a turn, in which it checks its permissions and its socket's buffers, and
+    /// serves the admin service. An early timeout has no other effect.
     pub(crate) const RECHECK: Self = Self::Timeout;
 }
 

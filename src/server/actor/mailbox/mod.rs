@@ -11,4 +11,5 @@ pub mod messages;
 pub mod patterns;
 pub(crate) mod seq_set;
 pub(crate) mod shared_in_flight;
+mod socket_excess;
 pub mod transport;

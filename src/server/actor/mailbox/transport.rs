@@ -33,6 +33,12 @@ pub trait Transport {
     /// Keeps the buffers of the transport and of its socket within the node's free memory.
     #[doc(hidden)]
     fn limit_buffers(&mut self, _room: &std::sync::Arc<BufferRoom>) {}
+    /// Resets the socket if its buffers hold memory that the node must free. The caller must then
+    /// end the connection.
+    #[doc(hidden)]
+    fn reset_for_memory(&self) -> bool {
+        false
+    }
     /// Hands over the details of the handshakes, once. A plain connection has none.
     fn take_details(&mut self) -> Option<Box<TransportDetails>> {
         None

@@ -408,6 +408,8 @@ pub struct Hub {
     inbox: Arc<Inbox<HubItem>>,
     batch: Vec<HubItem>,
     ticks: u64,
+    /// See `SocketExcess::sweeps`.
+    sweeps: u32,
 }
 
 impl Hub {
@@ -423,6 +425,7 @@ impl Hub {
             inbox: Arc::clone(&inbox),
             batch: Vec::new(),
             ticks: 0,
+            sweeps: 0,
         }
         .start();
         HubMailbox {
@@ -629,6 +632,12 @@ impl Hub {
     fn tick(&mut self) {
         self.local.fire_timers(clock::now().mono_ms);
         self.ticks += 1;
+        let sweeps = self.local.node.memory().buffers.socket_excess.sweeps();
+        if std::mem::replace(&mut self.sweeps, sweeps) != sweeps {
+            for client in self.local.clients.borrow().values() {
+                client.mailbox.post(ClientItem::RECHECK);
+            }
+        }
         if self.local.arbiter == 0 {
             forward::tick(&self.local.node);
         }

@@ -33,8 +33,11 @@ const END_SEGMENT: i32 = if cfg!(target_os = "linux") {
 /// More than a TLS record and a WebSocket frame add to their content.
 const FRAMING_BYTES: usize = 256;
 const STALL_CHECK: Duration = Duration::from_secs(1);
+/// The kernel charges whole pages, so a few unsent segments take this much.
+const UNSENT_BYTES_MIN: u64 = 8 * 1024;
 
 static CLOSED: RateLimited = RateLimited::new(Duration::from_secs(10));
+static SWEPT: RateLimited = RateLimited::new(Duration::from_secs(10));
 
 #[derive(Debug)]
 pub(super) struct SocketLimit {
@@ -194,12 +197,40 @@ impl SocketLimit {
             peer = ?stream.peer_addr().ok(),
             "disconnecting a client that does not read: the node is short of memory; fix the client, or give the node more memory"
         );
-        // After a normal close, the kernel would keep the unsent bytes. The shutdown makes later
-        // writes fail too.
-        let socket = SockRef::from(stream);
-        _ = socket.set_linger(Some(Duration::ZERO));
-        _ = socket.shutdown(std::net::Shutdown::Write);
+        reset(stream);
         Poll::Ready(io::ErrorKind::OutOfMemory.into())
+    }
+
+    /// Resets a socket with a backlog in either direction, while all sockets together hold too much.
+    pub(super) fn reset_for_memory(&self, stream: &TcpStream) -> bool {
+        let excess = &self.room.socket_excess;
+        if !excess.exists() {
+            return false;
+        }
+        let unread_bytes = rustix::io::ioctl_fionread(stream).unwrap_or(0);
+        let bytes = unread_bytes + self.unsent_bytes(stream);
+        if bytes <= SOCKET_BYTES_MIN as u64 || !excess.free(bytes) {
+            return false;
+        }
+        crate::warn_limited!(
+            SWEPT,
+            peer = ?stream.peer_addr().ok(),
+            unread_bytes,
+            "disconnecting a client with a backlog in its socket: the socket buffers take the node's memory reserve; add nodes, or give them more memory"
+        );
+        reset(stream);
+        true
+    }
+
+    /// An estimate of the memory of the bytes that the kernel could not send yet.
+    fn unsent_bytes(&self, stream: &TcpStream) -> u64 {
+        let limit = self.sent.limit_log;
+        match (&self.stall, limit) {
+            (Some(_), 0) => SEND_BUFFER_BYTES as u64,
+            (Some(_), _) => UNSENT_BYTES_MIN.max(1 << limit),
+            (None, _) if self.sent.period > 0 && has_unsent(stream) => UNSENT_BYTES_MIN,
+            (None, _) => 0,
+        }
     }
 
     fn end_stall(&mut self) {
@@ -213,6 +244,35 @@ impl Drop for SocketLimit {
     fn drop(&mut self) {
         self.end_stall();
     }
+}
+
+/// With a limit of one byte, a socket is writable only if it has sent everything.
+#[cfg(target_os = "linux")]
+fn has_unsent(stream: &TcpStream) -> bool {
+    use rustix::event::{PollFd, PollFlags, Timespec, poll};
+
+    let socket = SockRef::from(stream);
+    let Ok(limit) = socket.tcp_notsent_lowat() else {
+        return false;
+    };
+    _ = socket.set_tcp_notsent_lowat(1);
+    let mut sockets = [PollFd::new(stream, PollFlags::OUT)];
+    let writable = poll(&mut sockets, Some(&Timespec::default()));
+    _ = socket.set_tcp_notsent_lowat(limit);
+    writable == Ok(0)
+}
+
+#[cfg(not(target_os = "linux"))]
+fn has_unsent(_: &TcpStream) -> bool {
+    false
+}
+
+/// After a normal close, the kernel would keep the unsent bytes. The shutdown makes later writes
+/// fail too.
+fn reset(stream: &TcpStream) {
+    let socket = SockRef::from(stream);
+    _ = socket.set_linger(Some(Duration::ZERO));
+    _ = socket.shutdown(std::net::Shutdown::Write);
 }
 
 /// Writes up to `max_bytes` as the end of a segment.
@@ -277,6 +337,31 @@ mod tests {
             SockRef::from(stream.tcp()).recv_buffer_size().unwrap(),
             SEGMENT_BYTES
         );
+    }
+
+    #[tokio::test]
+    async fn a_socket_with_unsent_bytes_is_reset_only_while_all_sockets_hold_too_much() {
+        let (mut stream, mut client) = pair(-1).await;
+        let room = Arc::clone(&stream.limit.as_ref().unwrap().room);
+        room.sample_sockets(1 << 30);
+        stream.write_all(&[0; 4096]).await.unwrap();
+        client.read_exact(&mut [0; 4096]).await.unwrap();
+        assert!(!stream.reset_for_memory(), "it has sent everything");
+        // These writes bypass the limit, so it has seen no full socket.
+        let fill = || {
+            while stream.tcp().try_write(&[0; 4096]).is_ok() {}
+        };
+        fill();
+        while tokio::time::timeout(STALL_CHECK / 2, stream.tcp().writable())
+            .await
+            .is_ok()
+        {
+            fill();
+        }
+        room.sample_sockets(0);
+        assert!(!stream.reset_for_memory());
+        room.sample_sockets(1 << 30);
+        assert!(stream.reset_for_memory() && !room.socket_excess.exists());
     }
 
     #[tokio::test]

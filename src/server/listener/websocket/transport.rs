@@ -171,6 +171,10 @@ impl<S: AsyncRead + AsyncWrite + PeerActivity + Unpin> Transport for WebSocketTr
         Poll::Pending
     }
 
+    fn reset_for_memory(&self) -> bool {
+        self.socket.reset_for_memory()
+    }
+
     fn limit_buffers(&mut self, room: &Arc<BufferRoom>) {
         self.socket.limit_buffers(room);
     }

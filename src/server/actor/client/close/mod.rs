@@ -243,6 +243,17 @@ impl Client {
         );
     }
 
+    /// Ends the connection if the node needs the memory of its socket's buffers.
+    pub(super) fn close_for_memory(&mut self, ctx: &mut Context<Self>) {
+        if !self.lifecycle.peer_gone && self.transport.reset_for_memory() {
+            self.note_own(
+                Kind::ClosedAtLimit,
+                "the node needed the memory of the socket's buffers",
+            );
+            self.on_closed(ctx);
+        }
+    }
+
     /// The peer closed the connection, or the socket failed.
     pub(super) fn on_closed(&mut self, ctx: &mut Context<Self>) {
         if self.lifecycle.peer_gone {
