@@ -24,6 +24,7 @@ const TONES = {
 /** @type {Record<string, [address: string, text: string]>} The page that has the details of each condition. */
 const DETAILS = {
   CONNECTOR_FAILING: [href("connectors"), "Connectors"],
+  DEAD_LETTERS: [href("connectors"), "Connectors"],
   QUEUES_FULL: [href("clients"), "Fullest queues"],
   MESSAGES_DROPPED: [href("undelivered"), "Undelivered messages"],
   LOGINS_FAILED: [href("findings", { kind: "refused-connect" }), "Refused clients"],

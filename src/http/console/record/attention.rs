@@ -3,7 +3,7 @@
 //! Each node sends its [`Conditions`] to the others with its chart reading, so an overview asks no
 //! node.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -38,6 +38,7 @@ pub enum AttentionKind {
     CertificateExpiring,
     StorageDamaged,
     ClientFindings,
+    DeadLetters,
 }
 
 /// What only a node itself knows.
@@ -45,6 +46,8 @@ pub enum AttentionKind {
 #[serde(default)]
 pub struct Conditions {
     pub failing_connectors: Vec<FailingConnector>,
+    /// The number of each connector's dead letters, if it has any. Every node knows them.
+    pub dead_letters: BTreeMap<String, u64>,
     /// The receivers that this node's publishers wait for.
     pub slow_receivers: Names,
     pub full_memory_queues: Names,
@@ -169,6 +172,14 @@ pub fn list(
         let outcome = format!("{repaired} repaired, {remaining} not repaired yet");
         let message = format!("{node} found damaged data: {outcome}, {lost} lost. Check its disk.");
         add(AttentionKind::StorageDamaged, message, Vec::new());
+    }
+    let dead_letters: BTreeMap<_, _> = conditions().flat_map(|it| &it.dead_letters).collect();
+    for (name, number) in dead_letters {
+        let message = format!(
+            "Connector {name} has {}. Correct the cause and replay them, or purge them.",
+            count(*number, "dead letter")
+        );
+        add(AttentionKind::DeadLetters, message, Vec::new());
     }
     let slow = first_names(conditions().map(|it| &it.slow_receivers));
     if !slow.is_empty() {

@@ -35,10 +35,13 @@ pub(super) struct QuickChecks {
 impl QuickChecks {
     pub(super) fn run(&mut self, recorder: &Recorder, cluster: &Cluster) {
         let node = recorder.context.node();
-        let failing = recorder
-            .context
-            .client()
-            .connectors()
+        let connectors = recorder.context.client().connectors();
+        let dead_letters = connectors
+            .iter()
+            .filter_map(|it| Some((it.name.clone(), it.dead_letters.filter(|n| *n > 0)?)))
+            .take(CONNECTORS_MAX)
+            .collect();
+        let failing = connectors
             .into_iter()
             .filter(|it| it.state == ConnectorState::Failing);
         let describe = |ConnectorStatus {
@@ -76,6 +79,7 @@ impl QuickChecks {
             let mut conditions = recorder.conditions.lock();
             let own = conditions.entry(node.id()).or_default();
             own.failing_connectors = failing.take(CONNECTORS_MAX).map(describe).collect();
+            own.dead_letters = dead_letters;
             own.full_memory_queues = full.map(|queue| &*queue.client).collect();
             // A single short wait is normal flow control.
             own.slow_receivers = self.waited_for.intersection(&before).collect();
