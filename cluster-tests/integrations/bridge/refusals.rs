@@ -76,7 +76,10 @@ async fn a_message_for_which_an_mqtt_3_broker_closes_the_connection_is_dropped_a
         }
         let mut received = Vec::new();
         while count_in_order(&received) < 30 {
-            received.push(far.text().await);
+            // With another QoS, a message can overtake those before it at the remote broker.
+            let message = far.message().await;
+            assert_eq!(message.qos, qos);
+            received.push(message.payload);
         }
         wait_left_out(&node, CONNECTOR, "refused", 3);
         wait_drained(&node, CONNECTOR);
@@ -195,6 +198,56 @@ async fn an_unclear_refusal_drops_a_message_only_if_the_others_pass() {
             });
         }
     }
+}
+
+#[tokio::test]
+async fn a_backlog_keeps_its_order_if_several_connections_in_a_row_are_lost() {
+    let (accept, accepted) = std::sync::mpsc::channel();
+    let (publishing, published) = std::sync::mpsc::sync_channel::<()>(0);
+    let mut count = 0;
+    let port = scripted(move |body| {
+        _ = published.recv();
+        count += 1;
+        let is_lost = matches!(count, 5..=8 | 30..=34);
+        (!is_lost).then(|| {
+            _ = accept.send(body[body.len() - 2..].to_vec());
+            0
+        })
+    });
+    let (node, _extension) = start(port, "", &topic("t", "PUB", ""), "");
+    let mut near = connect(node.mqtt(), "near").await;
+    for number in 0..50 {
+        near.publish("t", format!("{number:02}").as_bytes(), AtLeastOnce)
+            .await;
+    }
+    drop(publishing);
+    wait_drained(&node, CONNECTOR);
+    assert_eq!(count_in_order(accepted.try_iter()), 50);
+}
+
+#[tokio::test]
+async fn a_missing_acknowledgement_makes_a_dead_letter_only_if_a_later_one_comes() {
+    let (receive, received) = std::sync::mpsc::channel();
+    let mut is_down = true;
+    let port = scripted(move |body| {
+        let payload = body[body.len() - 1];
+        _ = receive.send(payload);
+        let is_withheld = std::mem::take(&mut is_down) || payload == b'x';
+        Some(if is_withheld { NO_ANSWER } else { 0 })
+    });
+    let (node, _extension) = start(port, "", &topic("t", "PUB", ""), "");
+    let mut near = connect(node.mqtt(), "near").await;
+    for (published, expected) in [("0", "0"), ("x1", "0x1"), ("2", "2")] {
+        for payload in published.bytes() {
+            near.publish("t", &[payload], AtLeastOnce).await;
+        }
+        for payload in expected.bytes() {
+            assert_eq!(received.recv_timeout(SOON), Ok(payload), "{expected}");
+        }
+    }
+    wait_drained(&node, CONNECTOR);
+    assert_eq!(connector_metric(&node, CONNECTOR, "delivered_total"), 3.0);
+    assert_eq!(connector_metric(&node, CONNECTOR, "dead_letters"), 1.0);
 }
 
 #[tokio::test]

@@ -1,5 +1,6 @@
 //! The dead letters of a webhook: their replay, limits and backup.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -10,12 +11,13 @@ use super::receiver::{HANG, Receiver, Request};
 use super::section;
 use crate::admin::backup::api as backup;
 use crate::admin::rest::api::Api;
-use crate::harness::client::{publish, user_property};
+use crate::harness::client::publish;
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
+use crate::harness::{SOON, http, wait};
 use crate::integrations::kafka::support::{connect, subscriber, wait_left_out};
 use crate::integrations::mongodb::connector::{self, replay};
-use crate::integrations::mongodb::{numbers, publish_all, watch_dropped};
+use crate::integrations::mongodb::{numbers, publish_all};
 
 const NAME: &str = "webhook-hook";
 const PATH: &str = "connectors/webhook-hook/dead-letters";
@@ -105,28 +107,39 @@ async fn a_slow_replay_shows_its_failures_before_it_ends() {
 }
 
 #[tokio::test]
-async fn a_message_that_does_not_fit_is_reported_and_a_purge_makes_room() {
+async fn a_message_that_does_not_fit_stays_queued_until_a_purge_makes_room() {
     let _permit = acquire(Weight::Node);
-    let (receiver, _) = repairable(413);
-    let limits = "<queue><max-messages>2</max-messages><max-bytes>40kB</max-bytes></queue>";
+    let (receiver, _) = repairable(400);
+    let limits = "<queue><max-messages>4</max-messages><max-bytes>40kB</max-bytes></queue>";
     let node = start(&receiver, limits);
     let api = Api::of(&node);
-    let mut watcher = watch_dropped(&node).await;
     let large = "x".repeat(10_000);
-    for (payload, fits) in [("0", true), (&*large, false), ("1", true), ("2", false)] {
+    publish_all(&node, "t", ["0", &large]).await;
+    wait_left_out(&node, NAME, "dead_letters_full", 1);
+    for (payload, dead_letters) in [("1", 2), ("2", 3), ("3", 4)] {
+        connector::wait_for(&node, "backlog_messages", 1);
         publish_all(&node, "t", [payload]).await;
-        let report = watcher.message().await;
-        let detail = user_property(&report, "troupemq-drop-detail").unwrap();
-        assert_eq!(&*report.payload, payload.as_bytes());
-        assert_eq!(detail.contains("dead letters are full"), !fits, "{detail}");
+        connector::wait_for(&node, "dead_letters", dead_letters);
     }
+    publish_all(&node, "t", ["4", "good"]).await;
+    assert_eq!(receiver.payloads(1), ["good"]);
+    connector::wait_for(&node, "backlog_messages", 2);
     wait_left_out(&node, NAME, "dead_letters_full", 2);
+
+    // The large one fits only alone, so one of the two stays.
     let purged = api.command(&["connector", "purge", NAME, "--dead-letters"]);
-    assert_eq!(purged.trim(), "removed 2 messages");
-    wait_left_out(&node, NAME, "discarded", 2);
-    publish_all(&node, "t", ["3"]).await;
-    wait_moved(&node, 1);
-    assert_eq!(api.texts(PATH, "payload").await, ["3"]);
+    assert_eq!(purged.trim(), "removed 4 messages");
+    wait_left_out(&node, NAME, "discarded", 4);
+    connector::wait_for(&node, "backlog_messages", 1);
+    wait_left_out(&node, NAME, "refused", 5);
+    let address = SocketAddr::from(([127, 0, 0, 1], backup::port_of(&node)));
+    wait::until("both conditions need attention", SOON * 2, || {
+        let (_, overview) = http::get(address, "/api/v1/management/overview")?;
+        let lists = |text| overview.contains(text);
+        (lists("1 message waiting: a message keeps failing: the dead letters are full")
+            && lists("Connector webhook-hook has 1 dead letter."))
+        .then_some(())
+    });
 }
 
 #[tokio::test]

@@ -142,7 +142,7 @@ async fn a_failed_request_is_repeated_unchanged_with_back_off_and_retry_after() 
     let _permit = acquire(Weight::Node);
     let mut failures = [
         (500, ""),
-        (400, ""),
+        (404, ""),
         (307, "location: /other\r\n"),
         (429, "retry-after: 1\r\n"),
     ]

@@ -1,6 +1,6 @@
 //! Servers that fail for one message, for all, or for large batches.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use troupemq_mqtt::QoS;
 
@@ -43,7 +43,7 @@ fn hanging_if(timeout_ms: u64, hangs: fn(&[String]) -> bool) -> Receiver {
 async fn a_message_that_fails_while_others_pass_is_dropped_with_the_reason() {
     let _permit = acquire(Weight::Node);
     for (status, reason) in [
-        (400, "400 Bad Request"),
+        (404, "404 Not Found"),
         (500, "500 Internal"),
         (CLOSE, "the request failed"),
     ] {
@@ -75,6 +75,39 @@ async fn a_message_that_fails_while_others_pass_is_dropped_with_the_reason() {
         );
         connector::wait_for(&node, "running", 1);
     }
+}
+
+#[tokio::test]
+async fn a_series_of_400_or_422_costs_one_request_for_each_message() {
+    let _permit = acquire(Weight::Node);
+    for status in [400, 422] {
+        let mut receiver = refusing(status);
+        receiver.stop();
+        let node = node_with(section(&receiver, ""));
+        publish_all(
+            &node,
+            "t",
+            [vec!["bad".to_owned(); 100], numbers(0..3)].concat(),
+        )
+        .await;
+        receiver.listen();
+        assert_eq!(receiver.payloads(3), numbers(0..3));
+        let requests = receiver.requests().len();
+        assert!(requests <= 110, "{requests} requests");
+        connector::wait_for(&node, "dead_letters", 100);
+    }
+}
+
+#[tokio::test]
+async fn a_good_message_does_not_wait_for_the_default_timeout_of_a_hanging_one() {
+    let _permit = acquire(Weight::Node);
+    let receiver = refusing(HANG);
+    let node = node_with(section(&receiver, ""));
+    publish_all(&node, "t", ["bad", "good"]).await;
+    let published = Instant::now();
+    assert_eq!(receiver.payloads(1), ["good"]);
+    let waited = published.elapsed();
+    assert!(waited < Duration::from_secs(15), "{waited:?}");
 }
 
 #[tokio::test]
@@ -121,13 +154,6 @@ async fn only_the_first_of_many_hanging_messages_costs_the_others_a_timeout() {
         let arrived: std::collections::HashSet<_> = receiver.payloads(1).into_iter().collect();
         (arrived.len() == 201).then_some(())
     });
-    // The hanging messages are still queued.
-    wait::until("the connector is not healthy", SOON * 3, || {
-        connector::health(&node)
-            .contains("a message keeps failing: the request timed out")
-            .then_some(())
-    });
-    assert_eq!(connector::metric(&node, "failing"), 1);
 }
 
 #[tokio::test]
@@ -138,7 +164,6 @@ async fn hanging_messages_are_dropped_while_the_others_keep_coming() {
     let rounds = (0..20)
         .flat_map(|round| [numbers(round * 5..round * 5 + 5), vec!["bad".to_owned()]].concat());
     publish_all(&node, "t", rounds.collect::<Vec<_>>()).await;
-    // One at a time, their timeouts would take 100 s even without other messages.
     let mut client = connect(node.mqtt(), "sensor").await;
     let mut ticks = tokio::time::interval(Duration::from_millis(100));
     let mut good = 100;

@@ -6,11 +6,15 @@
 use std::collections::VecDeque;
 
 use tokio::sync::oneshot;
+use troupemq_core::signal::DropReason;
 use troupemq_mqtt::packet::Publish;
 use troupemq_mqtt::{QoS, ReasonCode};
 use troupemq_server::consumer::{Cause, Verdict};
 
 use super::refusal;
+
+/// The answer to a ping may come at the very end of the first interval.
+const STALLED_INTERVALS: u32 = 2;
 
 pub(super) struct Job {
     /// The unsent packets, each with its index in the batch.
@@ -18,6 +22,10 @@ pub(super) struct Job {
     /// The queue position for each index. Empty if the messages are not from the queue.
     positions: Vec<u64>,
     unacknowledged: usize,
+    /// The highest index that the remote broker has accepted with an acknowledgement.
+    last_accepted: Option<usize>,
+    /// How many jobs in a row before this one were given up without progress.
+    given_up: u32,
     /// The QoS 0 messages that no answer has followed yet.
     unconfirmed: VecDeque<usize>,
     ends_with_qos_0: bool,
@@ -47,11 +55,44 @@ impl Job {
             packets,
             positions,
             unacknowledged: 0,
+            last_accepted: None,
+            given_up: 0,
             unconfirmed: VecDeque::new(),
             ends_with_qos_0: false,
             has_pinged: false,
             outcome,
             reply,
+        }
+    }
+
+    pub fn after_given_up(self, given_up: u32) -> Self {
+        Self { given_up, ..self }
+    }
+
+    /// Whether the remote broker has accepted a later message than this unacknowledged one.
+    pub fn is_overtaken(&self, index: usize) -> bool {
+        Some(index) < self.last_accepted
+    }
+
+    /// For how many intervals without an acknowledgement the job may hold up queued messages. It
+    /// doubles with each attempt, because the remote broker may only be slow.
+    pub fn stalled_intervals_max(&self, has_overtaken: bool) -> u32 {
+        if has_overtaken || self.positions.is_empty() {
+            STALLED_INTERVALS
+        } else if self.packets.is_empty() {
+            STALLED_INTERVALS.saturating_mul(2_u32.saturating_pow(self.given_up))
+        } else {
+            // This is backpressure, and a new connection could not send more messages either.
+            u32::MAX
+        }
+    }
+
+    pub fn reject_overtaken(&mut self, index: usize) {
+        if let Some(verdict) = self.outcome.verdicts.get_mut(index) {
+            *verdict = Verdict::Rejected {
+                reason: DropReason::InternalError,
+                detail: "the remote broker acknowledged later messages, but not this one; check the user's permissions".to_owned(),
+            };
         }
     }
 
@@ -99,6 +140,9 @@ impl Job {
 
     pub fn acknowledged(&mut self, index: usize, code: ReasonCode) {
         self.unacknowledged = self.unacknowledged.saturating_sub(1);
+        if !code.is_error() {
+            self.last_accepted = self.last_accepted.max(Some(index));
+        }
         self.confirm_before(index);
         self.answered(index, code);
     }

@@ -92,7 +92,7 @@ pub(super) struct Link {
     /// When a message was last sent or acknowledged.
     progressed_at: Instant,
     unanswered_pings: u32,
-    /// Notified at intervals while queued messages wait behind replayed dead letters.
+    /// Notified at intervals while queued messages wait behind the job.
     pub held_up: Arc<Notify>,
     /// A value of `progressed_at`, and how many of those intervals have ended with it.
     stalled: (Instant, u32),
@@ -173,7 +173,11 @@ impl Link {
             .for_each(|stored| self.acknowledge(stored));
         let reason = format!("{address}: {reason}");
         self.state.send_replace(State::Ended(reason.clone()));
-        if let Some(job) = self.job.take() {
+        let overtaken = self.overtaken();
+        if let Some(mut job) = self.job.take() {
+            if self.ending == Cause::TimedOut {
+                (overtaken.into_iter()).for_each(|index| job.reject_overtaken(index));
+            }
             job.abort(self.ending, reason);
         }
     }
@@ -311,7 +315,15 @@ impl Link {
         Ok(())
     }
 
-    /// Gives up dead letters that the remote broker has read and does not acknowledge. That takes a
+    /// The unacknowledged messages of the job that a later one has overtaken.
+    fn overtaken(&self) -> Vec<usize> {
+        let is_overtaken =
+            |index: &usize| self.job.as_ref().is_some_and(|it| it.is_overtaken(*index));
+        let indexes = self.in_flight.values().flatten().copied();
+        indexes.filter(is_overtaken).collect()
+    }
+
+    /// Gives up messages that the remote broker has read and does not acknowledge. That takes a
     /// new connection, because they occupy its Receive Maximum and it may acknowledge only in order.
     fn check_stalled(&mut self) -> Result<(), String> {
         if self.stalled.0 != self.progressed_at {
@@ -320,8 +332,9 @@ impl Link {
         } else if self.unanswered_pings == 0 {
             self.stalled.1 += 1;
         }
-        // The answer to the ping may have come at the very end of the first interval.
-        if self.stalled.1 < 2 {
+        let has_overtaken = !self.overtaken().is_empty();
+        let may_wait = |job: &Job| self.stalled.1 < job.stalled_intervals_max(has_overtaken);
+        if self.job.as_ref().is_none_or(may_wait) {
             return Ok(());
         }
         self.ending = Cause::TimedOut;

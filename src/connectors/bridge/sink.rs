@@ -42,8 +42,10 @@ const RESEND_RECONNECT_PAUSE: Duration = Duration::from_millis(100);
 /// The time that the bridge's former node gets to finish its QoS 2 exchanges and to remove their
 /// messages from the queue.
 const HANDOVER_WAIT: Duration = Duration::from_secs(1);
-/// The shortest interval of `Link::held_up`.
-const HELD_UP_INTERVAL: Duration = Duration::from_millis(300);
+/// The shortest interval of `Link::held_up` during a write. The link gives up within three.
+const HELD_UP_INTERVAL: Duration = Duration::from_secs(2);
+/// Dead letters are expected to fail.
+const REPLAY_HELD_UP_INTERVAL: Duration = Duration::from_millis(300);
 const ENDED: &str = "the connection to the remote broker ended";
 
 pub(super) struct BridgeSink {
@@ -56,8 +58,8 @@ pub(super) struct BridgeSink {
     /// Whether the last stored local notification says "connected".
     notified: Option<bool>,
     discouraged: Discouraged,
-    /// The last position of the writes that a message may have made fail.
-    failed_through: u64,
+    /// See `Job::after_given_up`.
+    given_up: u32,
     /// The last position of the writes that have succeeded.
     written_through: u64,
     /// How long the remote broker took for the last write that succeeded.
@@ -86,6 +88,24 @@ struct Running {
 }
 
 impl Running {
+    /// Waits for the result of a job, and notifies the link at each interval if `others_wait`.
+    async fn watch<T>(
+        &self,
+        result: impl Future<Output = T>,
+        interval: Duration,
+        others_wait: impl Fn() -> bool,
+    ) -> T {
+        let mut result = Box::pin(result);
+        loop {
+            if let Ok(result) = timeout(interval, &mut result).await {
+                return result;
+            }
+            if others_wait() {
+                self.held_up.notify_one();
+            }
+        }
+    }
+
     /// Sends messages that are not in the queue. Returns `None` if the link has ended.
     async fn send_unqueued(&self, batch: &[Arc<Message>]) -> Option<(Outcome, Vec<Skipped>)> {
         let mut packets = VecDeque::new();
@@ -130,7 +150,7 @@ impl BridgeSink {
             exchanges: Shared::default(),
             notified: None,
             discouraged,
-            failed_through: 0,
+            given_up: 0,
             written_through: 0,
             write_time: Duration::ZERO,
             resend: Resend::new(),
@@ -364,8 +384,8 @@ impl BridgeSink {
         }
     }
 
-    /// Records why a write failed, and which of its messages may be at fault. `is_accepted` tells
-    /// whether the remote broker accepted the only message of the batch.
+    /// Records why a write failed. `is_accepted` tells whether the remote broker accepted the only
+    /// message of the batch.
     fn record_cause(&mut self, batch: &[Item], mut cause: Option<Cause>, is_accepted: bool) {
         if let [item] = batch {
             if is_accepted {
@@ -373,11 +393,6 @@ impl BridgeSink {
             } else if cause == Some(Cause::Unclear) && self.discouraged.is_in(&item.message) {
                 cause = Some(Cause::Likely);
             }
-        } else if matches!(cause, Some(Cause::Unclear | Cause::Refused)) {
-            self.failed_through = batch
-                .last()
-                .map_or(0, |item| item.id.position)
-                .max(self.failed_through);
         }
         self.cause = cause;
     }
@@ -407,9 +422,7 @@ fn invalid_topic() -> Verdict {
 
 impl Sink for BridgeSink {
     async fn write(&mut self, batch: &[Item]) -> Written {
-        let failed_through = self.failed_through;
         self.resend.supersede(batch);
-        let exchanges = self.exchanges.clone();
         self.forget_exchanges_before(batch);
         if let Err(failure) = self.link().await {
             self.cause = Some(Cause::Outage);
@@ -422,9 +435,6 @@ impl Sink for BridgeSink {
         let mut verdicts = Vec::with_capacity(batch.len());
         let now_ms = clock::wall_ms();
         let mut skipped = Vec::new();
-        // A QoS 1 message needs room in the remote session, which an interrupted exchange may
-        // occupy.
-        let may_raise_qos = batch.len() > 1 && !exchanges.lock().has_interrupted();
         for (index, item) in batch.iter().enumerate() {
             // Unless its topic is sent again, a retained message is kept, so that the remote broker
             // retains no older value.
@@ -458,11 +468,7 @@ impl Sink for BridgeSink {
                     ));
                     Verdict::Done
                 }
-                Ok(mut packet) => {
-                    if item.id.position <= failed_through && may_raise_qos {
-                        // The acknowledgements show how far the remote broker gets.
-                        packet.qos = packet.qos.max(QoS::AtLeastOnce);
-                    }
+                Ok(packet) => {
                     packets.push_back((index, packet));
                     Verdict::Retry
                 }
@@ -477,17 +483,24 @@ impl Sink for BridgeSink {
         let positions = batch.iter().map(|item| item.id.position).collect();
         let (reply, outcome) = oneshot::channel();
         let began = Instant::now();
+        let job = Job::new(packets, positions, verdicts, reply).after_given_up(self.given_up);
         // If the link has ended, the reply is dropped.
-        _ = link
-            .jobs
-            .send(Job::new(packets, positions, verdicts, reply))
-            .await;
-        let Ok(outcome) = outcome.await else {
+        _ = link.jobs.send(job).await;
+        let source = Source::new(self.client.clone(), Arc::clone(&self.bridge));
+        let last = batch.last().map_or(0, |item| item.id.position);
+        let others_wait = || source.next_queued(last).is_some();
+        let interval = HELD_UP_INTERVAL.max(self.write_time);
+        let Ok(outcome) = link.watch(outcome, interval, others_wait).await else {
             return Written::failed(Failure::new(ENDED));
         };
         let (cause, failure) = outcome.failure.unzip();
         if failure.is_none() {
             self.write_time = began.elapsed();
+        }
+        if outcome.verdicts.contains(&Verdict::Done) {
+            self.given_up = 0;
+        } else if cause == Some(Cause::TimedOut) && others_wait() {
+            self.given_up = self.given_up.saturating_add(1);
         }
         let is_accepted = outcome.verdicts == [Verdict::Done] && skipped.is_empty();
         self.record_cause(batch, cause, is_accepted);
@@ -496,10 +509,7 @@ impl Sink for BridgeSink {
         self.link
             .take_if(|link| failure.is_some() && matches!(*link.state.borrow(), State::Ended(_)));
         if failure.is_none() && self.bridge.resend_retained {
-            self.written_through = batch
-                .last()
-                .map_or(0, |item| item.id.position)
-                .max(self.written_through);
+            self.written_through = self.written_through.max(last);
             Box::pin(self.resend_retained(RESEND_WITHIN)).await;
         }
         Written {
@@ -515,18 +525,12 @@ impl Sink for BridgeSink {
             .map(|item| self.without_outdated_retain(&item.message))
             .collect();
         let source = Source::new(self.client.clone(), Arc::clone(&self.bridge));
-        let interval = HELD_UP_INTERVAL.max(self.write_time);
+        let interval = REPLAY_HELD_UP_INTERVAL.max(self.write_time);
+        let others_wait = || source.next_queued(0).is_some();
         let sent = match self.link().await {
             Ok(link) => {
-                let mut sending = Box::pin(link.send_unqueued(&batch));
-                loop {
-                    if let Ok(sent) = timeout(interval, &mut sending).await {
-                        break sent;
-                    }
-                    if source.next_queued(0).is_some() {
-                        link.held_up.notify_one();
-                    }
-                }
+                link.watch(link.send_unqueued(&batch), interval, others_wait)
+                    .await
             }
             Err(failure) => return Written::failed(failure),
         };

@@ -92,7 +92,7 @@ impl CustomSection for WebhookSettings {
                 "A further request header, such as `Authorization`.",
             ))
             .rules([
-                milliseconds("webhook/timeout-ms", 1, "The time allowed for one request.")
+                milliseconds("webhook/timeout-ms", 1, "The time allowed for one request. One that holds up other messages can be abandoned after a third of it, but at least 5 s, and is then repeated.")
                     .default(15_000),
                 Rule::number(
                     "webhook/batch/max-messages",
@@ -129,7 +129,7 @@ impl CustomSection for WebhookSettings {
                     "A message that alone gets one of these statuses is a dead letter at once. With `none`, refused messages stay queued.",
                 )
                 .format("statuses from 400 to 599, or `none`")
-                .default(413),
+                .default("400 413 422"),
             ])
             .rules(QueueSettings::rules("webhook/queue"))
             .rules(ClientTls::rules("webhook/tls"))

@@ -108,7 +108,17 @@ impl Sink for WebhookSink {
         self.cause.take()
     }
 
+    /// With `none`, a timeout is an outage, so no message is retried beside the others.
     fn concurrent(&self) -> Option<Self> {
+        self.for_replays()
+            .filter(|_| !self.webhook.drop_statuses.is_empty())
+    }
+
+    fn timeout(&self) -> Duration {
+        self.webhook.timeout
+    }
+
+    fn for_replays(&self) -> Option<Self> {
         Some(Self::new(Arc::clone(&self.webhook), self.client.clone()))
     }
 }

@@ -30,6 +30,8 @@ pub(super) struct Entry {
     /// The last pause before a retry.
     pub(super) pause: Duration,
     pub(super) attempts: Attempts,
+    /// It was refused while the dead letters were full.
+    pub(super) is_kept: bool,
 }
 
 #[derive(Default)]
@@ -42,6 +44,11 @@ pub(super) struct Aside {
 impl Aside {
     pub(super) fn contains(&self, position: u64) -> bool {
         self.entries.contains_key(&position)
+    }
+
+    pub(super) fn is_kept(&self, position: u64) -> bool {
+        let entry = self.entries.get(&position);
+        entry.is_some_and(|(_, entry)| entry.is_kept)
     }
 
     pub(super) fn is_full(&self) -> bool {

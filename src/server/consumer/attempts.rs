@@ -1,10 +1,9 @@
-//! The rule for a dead letter: a message has failed alone nine times while later ones pass.
+//! The rule for a dead letter: while later messages pass, a message has timed out, or has failed
+//! alone nine times.
 
 use super::sink::Cause;
 
 const ATTEMPTS: u32 = 9;
-/// For a message that hangs or is known to end the connection, because each attempt costs more.
-const COSTLY_ATTEMPTS: u32 = 5;
 /// A system is flapping from its second recovery until this many writes have passed without one.
 /// It refuses good messages too, so a message then gets as many attempts, each after a success.
 const FLAPPING_WRITES: u32 = 30;
@@ -34,6 +33,8 @@ pub(super) struct Attempts {
     /// The system worked before and after one of them, so no outage explains it.
     pub(super) is_singled_out: bool,
     at_last: Successes,
+    /// The number of successes at the first of its consecutive timeouts.
+    at_timeout: Option<u64>,
 }
 
 impl Results {
@@ -56,6 +57,12 @@ impl Results {
         attempts.at_last.all != self.successes.all
     }
 
+    /// Call this for each attempt that leaves the message unfinished.
+    pub(super) fn failure(&self, attempts: &mut Attempts, cause: Option<Cause>) {
+        let first = attempts.at_timeout.unwrap_or(self.successes.all);
+        attempts.at_timeout = (cause == Some(Cause::TimedOut)).then_some(first);
+    }
+
     /// Counts a failure unless an outage may explain it, and returns whether it has. With
     /// `is_own`, the caller has another sign that the message is the cause.
     pub(super) fn count(&self, attempts: &mut Attempts, is_own: bool) -> bool {
@@ -74,13 +81,17 @@ impl Results {
         counts
     }
 
-    pub(super) fn is_dead_letter(&self, attempts: &Attempts, cause: Cause) -> bool {
-        let limit = match cause {
-            _ if self.is_flapping() => FLAPPING_WRITES,
-            Cause::TimedOut | Cause::Likely => COSTLY_ATTEMPTS,
-            _ => ATTEMPTS,
-        };
-        attempts.count >= limit
+    /// `is_own` is that of [`Self::count`].
+    pub(super) fn is_dead_letter(&self, attempts: &Attempts, cause: Cause, is_own: bool) -> bool {
+        match cause {
+            _ if self.is_flapping() => attempts.count >= FLAPPING_WRITES,
+            Cause::TimedOut | Cause::Likely if is_own => true,
+            Cause::TimedOut => {
+                let follows_success = |at| at < self.successes.all;
+                self.is_up && attempts.at_timeout.is_some_and(follows_success)
+            }
+            _ => attempts.count >= ATTEMPTS,
+        }
     }
 
     fn is_flapping(&self) -> bool {

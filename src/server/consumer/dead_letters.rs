@@ -3,9 +3,11 @@
 //! The dead letters are the queue of a second consumer, which has no filters. So replication,
 //! backups, expiry and tenants' shares treat them like any queue, at any cluster version. A message
 //! is first copied and then dropped from its queue, and a move that is repeated finds its copy.
+//! While the dead letters are full, no move begins.
 
 use std::collections::{HashSet, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures_util::future::join_all;
 use tokio::sync::watch;
@@ -14,7 +16,6 @@ use tokio::time::sleep;
 use super::aside::Aside;
 use super::durable;
 use super::finished::{Finished, publishable};
-use super::left_out::LeftOut;
 use super::reader::Reader;
 use super::runner::{Interruption, RESUBMIT_PAUSE, Runner};
 use super::sink::{DeliveryId, Item};
@@ -51,6 +52,12 @@ struct Letter {
     stored: Arc<Message>,
     reason: DropReason,
     detail: String,
+}
+
+impl Letter {
+    fn bytes(&self) -> u64 {
+        self.stored.size_bytes() as u64
+    }
 }
 
 fn stored_form(item: &Item, detail: &str) -> Arc<Message> {
@@ -112,22 +119,28 @@ fn one_move(sizes: impl Iterator<Item = u64>) -> usize {
 }
 
 fn next_move(letters: &VecDeque<Letter>) -> usize {
-    one_move(letters.iter().map(|it| it.stored.size_bytes() as u64))
+    one_move(letters.iter().map(Letter::bytes))
 }
 
 /// The messages whose move has not ended. Other messages are written meanwhile.
 #[derive(Default)]
-pub(super) struct Moves(watch::Sender<VecDeque<Letter>>);
+pub(super) struct Moves {
+    letters: watch::Sender<VecDeque<Letter>>,
+    bytes: AtomicU64,
+}
 
 impl Moves {
-    pub(super) fn push(&self, item: &Item, reason: DropReason, detail: &str) {
-        let letter = Letter {
-            id: item.id.clone(),
-            stored: stored_form(item, detail),
-            reason,
-            detail: detail.to_owned(),
-        };
-        self.0.send_modify(|letters| letters.push_back(letter));
+    fn push(&self, letter: Letter) {
+        self.bytes.fetch_add(letter.bytes(), Ordering::Relaxed);
+        self.letters.send_modify(|all| all.push_back(letter));
+    }
+
+    /// Removes the result of [`Self::next`].
+    fn end(&self, moved: &[Letter]) {
+        let bytes = moved.iter().map(Letter::bytes).sum();
+        self.bytes.fetch_sub(bytes, Ordering::Relaxed);
+        self.letters
+            .send_modify(|all| drop(all.drain(..moved.len())));
     }
 
     pub(super) async fn wait_for_room(&self) {
@@ -140,52 +153,69 @@ impl Moves {
     }
 
     async fn until(&self, condition: fn(&VecDeque<Letter>) -> bool) {
-        _ = self.0.subscribe().wait_for(condition).await;
+        _ = self.letters.subscribe().wait_for(condition).await;
     }
 
     async fn next(&self) -> Vec<Letter> {
         self.until(|letters| !letters.is_empty()).await;
-        let letters = self.0.borrow();
+        let letters = self.letters.borrow();
         letters.range(..next_move(&letters)).cloned().collect()
     }
 }
 
 impl Runner<'_> {
+    /// Returns false if the message does not fit. A move under way can count twice, which only
+    /// delays this one. Empty dead letters take a message of any size, or it would stay for ever.
+    pub(super) fn begin_move(&self, item: &Item, reason: DropReason, detail: &str) -> bool {
+        let letter = Letter {
+            id: item.id.clone(),
+            stored: stored_form(item, detail),
+            reason,
+            detail: detail.to_owned(),
+        };
+        let held = durable::read(self.cluster, &dead_letter_queue(&self.spec.name));
+        let (messages, bytes) = held.map_or((0, 0), |held| (held.messages, held.bytes));
+        let messages = messages + self.moves.letters.borrow().len();
+        let bytes = bytes + self.moves.bytes.load(Ordering::Relaxed) + letter.bytes();
+        let stored_max = self.node.resources().stored_max_bytes.unwrap_or(u64::MAX);
+        let bytes_max = self.limits.bytes_max.min(stored_max) / BYTES_PART;
+        let fits =
+            messages == 0 || (messages < self.limits.messages_max as usize && bytes <= bytes_max);
+        if fits {
+            self.moves.push(letter);
+        }
+        fits
+    }
+
     /// Returns only if the connector's queue was removed.
     pub(super) async fn move_dead_letters(&self, epoch: u64) -> Result<(), Interruption> {
         let queue = dead_letter_queue(&self.spec.name);
         let mut known = None;
         loop {
             let letters = self.moves.next().await;
-            let kept = loop {
+            loop {
                 if known.is_none() {
                     known = self.open_dead_letters(&queue).await;
                 }
                 if let Some(known) = &known
-                    && let Some(kept) = self.copy(&queue, &letters, known).await
+                    && self.copy(&queue, &letters, known).await
                 {
-                    break kept;
+                    break;
                 }
                 known = None;
                 sleep(RESUBMIT_PAUSE).await;
-            };
+            }
             let mut steps = Finished::default();
-            for (letter, is_kept) in letters.iter().zip(kept) {
-                let mut detail = letter.detail.clone();
-                if !is_kept {
-                    detail.insert_str(0, "not kept, because the dead letters are full: ");
-                    let text = "the dead letters are full; replay or purge them";
-                    self.reporter.left_out(LeftOut::DeadLettersFull, 1, text);
-                }
-                steps.refuse(letter.id.position, letter.reason, &detail);
+            for letter in &letters {
+                steps.refuse(letter.id.position, letter.reason, &letter.detail);
             }
             self.all_applied(self.submit_steps(epoch, steps)).await?;
-            (self.moves.0).send_modify(|waiting| drop(waiting.drain(..letters.len())));
+            self.moves.end(&letters);
         }
     }
 
     /// Creates the queue if it is missing, and waits until all nodes have its earlier changes.
-    /// `copy` applies the limits, because the outcome of a command does not show a full queue.
+    /// `begin_move` applies the limits, because a command's outcome does not show a full queue.
     async fn declare_dead_letters(&self, queue: &str) -> Option<Outcome> {
         let action = ConsumerAction::Declare(Declaration {
             filters: Vec::new(),
@@ -232,36 +262,20 @@ impl Runner<'_> {
         Reader::new(self.node, self.cluster, &spec, 0).starting_after(after)
     }
 
-    /// Returns for each message whether it is a dead letter now, or `None` if that is unknown.
-    async fn copy(
-        &self,
-        queue: &str,
-        letters: &[Letter],
-        known: &HashSet<DeliveryId>,
-    ) -> Option<Vec<bool>> {
-        let mut held = durable::read(self.cluster, queue)?;
-        let stored_max = self.node.resources().stored_max_bytes.unwrap_or(u64::MAX);
-        let bytes_max = self.limits.bytes_max.min(stored_max) / BYTES_PART;
+    /// Returns false if a copy may be missing.
+    async fn copy(&self, queue: &str, letters: &[Letter], known: &HashSet<DeliveryId>) -> bool {
+        if durable::read(self.cluster, queue).is_none() {
+            return false;
+        }
         let shard = durable::shard_of(self.cluster, queue);
         let mut copies = Vec::new();
-        let mut kept = Vec::new();
-        for letter in letters {
-            let bytes = letter.stored.size_bytes() as u64;
-            let is_known = known.contains(&letter.id);
-            let fits = held.messages < self.limits.messages_max as usize
-                && held.bytes + bytes <= bytes_max;
-            if fits && !is_known {
-                held.messages += 1;
-                held.bytes += bytes;
-                let command = append(queue, &letter.stored);
-                copies.push(self.cluster.submit_everywhere(shard, command));
-            }
-            kept.push(fits || is_known);
+        for letter in letters.iter().filter(|it| !known.contains(&it.id)) {
+            let command = append(queue, &letter.stored);
+            copies.push(self.cluster.submit_everywhere(shard, command));
         }
         // The two queues can be in different shards, and a backup on any node must find one copy.
         let outcomes = join_all(copies).await;
-        let is_done = outcomes.iter().all(|it| matches!(it, Ok(Outcome::Done)));
-        is_done.then_some(kept)
+        outcomes.iter().all(|it| matches!(it, Ok(Outcome::Done)))
     }
 }
 

@@ -1,9 +1,10 @@
 //! Keeps messages that make the external system hang from delaying the others, if the sink allows
 //! concurrent writes.
 //!
-//! After a timeout, writes are abandoned at a short deadline. A message that misses it alone while
-//! another passes is *postponed*: its retries run beside the other writes. Only a retry that waits
-//! for the sink's whole timeout counts towards a dead letter.
+//! A write that holds up later messages for the *patience* is abandoned. After that or a timeout,
+//! writes are abandoned at a short deadline. A message that misses it alone while another passes is
+//! *postponed*: its retries run beside the other writes. Only a retry that waits for the sink's
+//! whole timeout makes a dead letter.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -20,30 +21,42 @@ const DEADLINE_MIN: Duration = Duration::from_millis(10);
 const DEADLINE_MARGIN: u32 = 8;
 /// A first retry gets this part of the timeout, so that those of many messages end soon.
 const FIRST_RETRY_PART: u32 = 4;
+/// The patience is this part of the sink's timeout, so a longer timeout suits a slower system.
+const PATIENCE_PART: u32 = 3;
+const PATIENCE_MIN: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
 pub(super) struct Hangs {
-    /// How long the last timeout took.
+    patience: Duration,
+    /// How long the last timeout took, or the patience if a write was abandoned for that.
     timeout: Duration,
     timed_out_at: Option<Instant>,
     /// When the last message was postponed, and how long after the one before it.
     postponed: Option<(Instant, Duration)>,
     /// The moving average of a success's duration.
     average: Option<Duration>,
-    /// Since the last success. The system may only have become slower.
+    /// One for each round since the last success. The system may only have become slower.
     doublings: u32,
     /// The postponed messages before their first retry, which may have been late by chance.
     untried: VecDeque<u64>,
     tried: VecDeque<u64>,
     successes: u64,
-    /// The number of successes when each running retry began, and when the last one did.
-    running: BTreeMap<u64, u64>,
+    /// The number of successes when each running retry began, or `None` if an outage was possible.
+    running: BTreeMap<u64, Option<u64>>,
+    /// The number of successes when the last retry began.
     last_began: u64,
     /// How many retries may run, and from when, after an interruption.
     limit: Option<(usize, Instant)>,
 }
 
 impl Hangs {
+    pub(super) fn new(sink_timeout: Duration) -> Self {
+        Self {
+            patience: PATIENCE_MIN.max(sink_timeout / PATIENCE_PART),
+            ..Self::default()
+        }
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.untried.is_empty() && self.tried.is_empty() && !self.is_running()
     }
@@ -58,34 +71,45 @@ impl Hangs {
         self.timed_out_at = Some(now);
     }
 
+    pub(super) fn abandoned(&mut self, took: Duration, now: Instant) {
+        if took >= self.patience {
+            self.timed_out(self.patience, now);
+        }
+    }
+
+    /// How long a write without a deadline may hold up later messages. There is no limit if the
+    /// system is slow or may have become so, unless the message has already failed alone and the
+    /// others arrive during its retry.
+    pub(super) fn patience(&self, is_lone_retry: bool) -> Option<Duration> {
+        let is_fast = self.average.unwrap_or_default() * DEADLINE_MARGIN < self.patience;
+        (is_fast && (is_lone_retry || self.doublings == 0)).then_some(self.patience)
+    }
+
     pub(super) fn passed(&mut self, took: Duration) {
         self.average = Some((self.average.unwrap_or(took) * 7 + took) / 8);
         self.doublings = 0;
         self.successes += 1;
     }
 
-    pub(super) fn deadline(&self, now: Instant) -> Option<Duration> {
+    /// The last `omitted` doublings do not apply.
+    pub(super) fn deadline(&self, now: Instant, omitted: u32) -> Option<Duration> {
         self.timed_out_at
             .filter(|at| now < *at + self.timeout + RECENT)?;
         let interval = self
             .postponed
             .map_or(self.timeout, |(at, last)| last.max(now - at));
+        // The very first write may have hung. The doublings then find the system's latency.
+        let may_be_fast = self.timeout == self.patience;
+        let average = self.average.or(may_be_fast.then_some(Duration::ZERO))?;
         let deadline = (interval.min(self.timeout) / DEADLINE_PART)
             .max(DEADLINE_MIN)
-            .max(self.average? * DEADLINE_MARGIN)
-            .saturating_mul(2_u32.saturating_pow(self.doublings));
+            .max(average * DEADLINE_MARGIN)
+            .saturating_mul(2_u32.saturating_pow(self.doublings.saturating_sub(omitted)));
         (deadline < self.timeout / 2).then_some(deadline)
     }
 
     pub(super) fn double_deadline(&mut self) {
         self.doublings = self.doublings.saturating_add(1);
-    }
-
-    pub(super) fn probe_timed_out(&mut self, took: Duration, now: Instant) {
-        self.double_deadline();
-        if took >= self.timeout / DEADLINE_PART {
-            self.interrupt(now);
-        }
     }
 
     pub(super) fn postpone(&mut self, position: u64, now: Instant) {
@@ -94,13 +118,8 @@ impl Hangs {
         self.untried.push_back(position);
     }
 
-    /// A message that has hung while others passed goes first, so that it leaves the queue soon.
-    pub(super) fn repeat(&mut self, position: u64, goes_first: bool) {
-        if goes_first {
-            self.tried.push_front(position)
-        } else {
-            self.tried.push_back(position)
-        }
+    pub(super) fn repeat(&mut self, position: u64) {
+        self.tried.push_back(position);
     }
 
     /// The message whose retry may begin. One that counts needs a success since the last began,
@@ -114,10 +133,11 @@ impl Hangs {
     }
 
     /// Returns the time after which the retry is abandoned.
-    pub(super) fn begin(&mut self, position: u64) -> Option<Duration> {
+    pub(super) fn begin(&mut self, position: u64, is_up: bool) -> Option<Duration> {
         let is_first = self.untried.front() == Some(&position);
         self.forget(position);
-        self.running.insert(position, self.successes);
+        self.running
+            .insert(position, is_up.then_some(self.successes));
         self.last_began = self.successes;
         is_first.then_some(self.timeout / FIRST_RETRY_PART)
     }
@@ -128,12 +148,17 @@ impl Hangs {
         self.tried.pop_front_if(|next| *next == position);
     }
 
+    /// Whether a running retry may have begun in an outage, so that its timeout proves nothing.
+    pub(super) fn is_inconclusive(&self, position: u64) -> bool {
+        self.running.get(&position) == Some(&None)
+    }
+
     /// Ends a retry, and returns whether another write has passed meanwhile.
     pub(super) fn end(&mut self, position: u64) -> bool {
         if let Some((limit, _)) = &mut self.limit {
             *limit = CONCURRENT_MAX.min(*limit + 1);
         }
-        let began = self.running.remove(&position);
+        let began = self.running.remove(&position).flatten();
         began.is_some_and(|began| self.successes > began)
     }
 

@@ -19,6 +19,8 @@ use super::sink::Cause;
 
 /// Unchanged repetitions of a failed write before it is split.
 const REPEATS: u32 = 2;
+/// A probe that passes breaks the order, and several connections in a row can be lost by chance.
+const REPEATS_IF_DISCONNECTED: u32 = 5;
 const REPEATS_IF_BUSY: u32 = 6;
 /// For this long after a refused or hanging message, more are expected.
 pub(super) const RECENT: Duration = Duration::from_secs(60);
@@ -56,6 +58,8 @@ pub(super) enum Fate {
     Passed,
     /// It was rejected or skipped, which does not show that the external system works.
     LeftOut,
+    /// It was rejected, and stays queued because the dead letters are full.
+    Kept,
     Unfinished,
 }
 
@@ -70,7 +74,7 @@ pub(super) struct Attempt {
     /// `None` if nothing failed. The sink may still have left messages for the next write.
     pub(super) cause: Option<Cause>,
     pub(super) took: Duration,
-    /// The write missed its [`Isolation::deadline`], which is the cause `TimedOut`.
+    /// The write exceeded its deadline or patience, which is the cause `TimedOut`.
     pub(super) is_abandoned: bool,
 }
 
@@ -81,7 +85,7 @@ pub(super) enum Decision {
     Report,
     /// Report the failure, and write nothing for [`Isolation::back_off`].
     Pause,
-    /// The write's only message is a dead letter.
+    /// The write's only message is a dead letter. It stays aside until [`Isolation::forget`].
     Drop,
     /// Messages are no longer aside, so read the queue from its head.
     Rewind,
@@ -119,6 +123,7 @@ impl Isolation {
         batch_messages_max: usize,
         pause_range: (Duration, Duration),
         writes: Writes,
+        sink_timeout: Duration,
     ) -> Self {
         Self {
             pause_range,
@@ -126,7 +131,7 @@ impl Isolation {
             writes,
             size: BatchSize::new(batch_messages_max.max(1)),
             aside: Aside::default(),
-            hangs: Hangs::default(),
+            hangs: Hangs::new(sink_timeout),
             results: Results::default(),
             search: None,
             repeats: 0,
@@ -156,9 +161,29 @@ impl Isolation {
         !self.hangs.is_empty() || self.refused_at.is_some_and(|at| now < at + RECENT)
     }
 
-    /// The time after which a write is abandoned.
-    pub(super) fn deadline(&self, now: Instant) -> Option<Duration> {
-        (self.writes == Writes::Concurrent).then(|| self.hangs.deadline(now))?
+    /// The time after which a write that begins at `position` is abandoned.
+    ///
+    /// Probes get the shortest deadline, so that a series of hanging messages is soon passed. The
+    /// last of a round gets the one that the oldest message has missed. So a system that has become
+    /// slower takes the oldest message first, unless that one hangs.
+    pub(super) fn deadline(&self, position: u64, now: Instant) -> Option<Duration> {
+        let omitted = match self.aside.unexplained_after(0) {
+            Some(oldest) if oldest == position => 0,
+            Some(_) if self.aside.contains(position) || self.rounds.is_last_probe() => 1,
+            Some(_) => u32::MAX,
+            None => 0,
+        };
+        (self.writes == Writes::Concurrent).then(|| self.hangs.deadline(now, omitted))?
+    }
+
+    /// See [`Hangs::patience`].
+    pub(super) fn patience(&self, is_lone_retry: bool) -> Option<Duration> {
+        (self.writes == Writes::Concurrent).then(|| self.hangs.patience(is_lone_retry))?
+    }
+
+    /// Begins the retry of a postponed message, and returns its deadline.
+    pub(super) fn begin_postponed(&mut self, position: u64) -> Option<Duration> {
+        self.hangs.begin(position, self.results.is_up)
     }
 
     fn is_probing(&self) -> bool {
@@ -213,6 +238,9 @@ impl Isolation {
     pub(super) fn written(&mut self, attempt: &Attempt, now: Instant) -> Decision {
         self.retry_at.get_or_insert(now);
         self.measure(attempt, now);
+        for tried in attempt.with(Fate::Kept) {
+            self.keep(tried.position, tried.entry(now), now);
+        }
         let unfinished = || attempt.with(Fate::Unfinished);
         let (Some(cause), Some(last)) = (attempt.cause, unfinished().next_back()) else {
             self.finished(attempt, now);
@@ -239,6 +267,16 @@ impl Isolation {
             self.success();
             return Decision::Continue;
         }
+        if is_in_order && cause == Cause::TimedOut {
+            if attempt.has_passed() {
+                self.success();
+            }
+            // The answers to later messages in the same write show whether these ones hang.
+            if self.repeats < REPEATS && !self.is_probing() {
+                self.size.set(usize::MAX);
+                return self.repeat(now);
+            }
+        }
         self.search = Some(Search {
             through: last.position,
             messages: unfinished().count(),
@@ -252,6 +290,8 @@ impl Isolation {
         if attempt.has_hung() {
             self.hangs.timed_out(attempt.took, now);
             self.retry_at = Some(now + attempt.took * NEW_PER_RETRY);
+        } else if attempt.is_abandoned {
+            self.hangs.abandoned(attempt.took, now);
         } else if attempt.has_passed() {
             self.hangs.passed(attempt.took);
         }
@@ -264,15 +304,15 @@ impl Isolation {
                 .as_ref()
                 .is_some_and(|it| it.cause != Cause::Slow);
         let messages = attempt.messages.len();
-        if self.hangs.is_empty() {
+        if self.writes == Writes::Concurrent && !attempt.has_passed() {
+            // A series of refused messages takes the fewest writes if each goes alone.
+        } else if self.hangs.is_empty() {
             self.size.passed(messages, attempt.took, is_searching);
         } else {
             self.size.passed_between_hangs(messages, is_searching);
         }
         if let Some(mut search) = self.search.take() {
-            let mut finished = attempt
-                .with(Fate::Passed)
-                .chain(attempt.with(Fate::LeftOut));
+            let mut finished = (attempt.messages.iter()).filter(|it| it.fate != Fate::Unfinished);
             search.messages = search.messages.saturating_sub(finished.clone().count());
             if !attempt.has_passed() && search.cause == Cause::Refused {
                 self.refused_at = Some(now);
@@ -305,6 +345,7 @@ impl Isolation {
             _ if is_probe || self.expects_refusals(now) => 0,
             Cause::Refused => 0,
             Cause::Busy => REPEATS_IF_BUSY,
+            Cause::Unclear if self.writes == Writes::AnsweredInOrder => REPEATS_IF_DISCONNECTED,
             _ => REPEATS,
         };
         let [tried] = attempt.messages.as_slice() else {
@@ -318,7 +359,8 @@ impl Isolation {
             }
             return Decision::Continue;
         };
-        let entry = tried.entry(self.repeating_since.unwrap_or(now));
+        let mut entry = tried.entry(self.repeating_since.unwrap_or(now));
+        self.results.failure(&mut entry.attempts, Some(cause));
         if cause == Cause::Likely && !is_probe {
             self.search = None;
             self.aside.insert(tried.position, Turn::Alone(now), entry);
@@ -333,8 +375,8 @@ impl Isolation {
         self.aside.insert(tried.position, Turn::AfterSuccess, entry);
         if is_probe {
             self.rounds.probe_failed(attempt);
-            if is_timeout {
-                self.hangs.probe_timed_out(attempt.took, now);
+            if is_timeout && self.rounds.is_last_probe() {
+                self.hangs.interrupt(now);
             }
         } else {
             self.begin_round(now);
@@ -352,9 +394,12 @@ impl Isolation {
     pub(super) fn retried(&mut self, attempt: &Attempt, now: Instant) -> Decision {
         let mut decision = Decision::Continue;
         for &Tried { position, fate, .. } in &attempt.messages {
-            let Some((turn, entry)) = self.aside.remove(position) else {
+            let Some((turn, mut entry)) = self.aside.remove(position) else {
                 continue;
             };
+            self.results.failure(&mut entry.attempts, attempt.cause);
+            let is_only_late = attempt.is_abandoned
+                || (attempt.cause == Some(Cause::TimedOut) && self.hangs.is_inconclusive(position));
             let is_own = if turn == Turn::Postponed {
                 self.hangs.end(position)
             } else {
@@ -371,9 +416,8 @@ impl Isolation {
             match (fate, attempt.cause) {
                 (Fate::Passed, _) if !is_deferred => decision = self.passed_again(turn, &entry),
                 (Fate::Passed | Fate::LeftOut, _) => {}
-                _ if attempt.is_abandoned && !is_in_round => {
-                    self.postpone(position, (turn, entry), now)
-                }
+                (Fate::Kept, _) => self.keep(position, entry, now),
+                _ if is_only_late && !is_in_round => self.postpone(position, (turn, entry), now),
                 (_, None) if is_deferred => self.aside.insert(position, turn, entry),
                 (_, Some(Cause::Deferred)) => {
                     self.defer(position, entry, now);
@@ -402,6 +446,10 @@ impl Isolation {
     }
 
     fn passed_again(&mut self, turn: Turn, entry: &Entry) -> Decision {
+        // This retry ran beside the other writes, and may have begun before an outage.
+        if turn == Turn::Postponed && !self.results.is_up {
+            return Decision::Continue;
+        }
         // A message that has only missed deadlines may just be slow.
         if turn != Turn::Postponed || entry.attempts.count > 0 {
             self.recovery();
@@ -444,13 +492,14 @@ impl Isolation {
         let counts = self.results.count(&mut entry.attempts, is_own) && cause != Cause::Busy;
         if cause == Cause::Busy {
             entry.attempts.count = 0;
-        } else if counts && self.results.is_dead_letter(&entry.attempts, cause) {
+        } else if counts && self.results.is_dead_letter(&entry.attempts, cause, is_own) {
+            self.keep(position, entry, now);
             return Decision::Drop;
         }
         entry.pause = self.longer(if counts { Duration::ZERO } else { entry.pause });
         if self.writes == Writes::Concurrent && attempt.has_hung() {
             self.aside.insert(position, Turn::Postponed, entry);
-            self.hangs.repeat(position, is_own);
+            self.hangs.repeat(position);
         } else {
             let turn = Turn::Alone(now + entry.pause);
             self.aside.insert(position, turn, entry);
@@ -465,7 +514,7 @@ impl Isolation {
     fn postpone(&mut self, position: u64, (turn, entry): (Turn, Entry), now: Instant) {
         self.aside.insert(position, Turn::Postponed, entry);
         if turn == Turn::Postponed {
-            self.hangs.repeat(position, false);
+            self.hangs.repeat(position);
         } else {
             self.hangs.postpone(position, now);
         }
@@ -495,6 +544,16 @@ impl Isolation {
         entry.pause = self.longer(entry.pause);
         self.aside
             .insert(position, Turn::Together(now + entry.pause), entry);
+    }
+
+    /// Schedules the retry of a refused message, which finds out whether there is room for it among
+    /// the dead letters or the system takes it now.
+    fn keep(&mut self, position: u64, mut entry: Entry, now: Instant) {
+        entry.is_kept = true;
+        entry.attempts.is_singled_out = true;
+        entry.pause = self.longer(entry.pause);
+        self.aside
+            .insert(position, Turn::Alone(now + entry.pause), entry);
     }
 
     fn longer(&self, pause: Duration) -> Duration {

@@ -69,6 +69,7 @@ fn run(
         100,
         (Duration::from_millis(500), Duration::from_secs(10)),
         Writes::Concurrent,
+        Duration::from_millis(TIMEOUT_MS),
     );
     let start = Instant::now();
     let mut queue = (1..=messages).collect::<BTreeSet<u64>>();
@@ -91,7 +92,7 @@ fn run(
             let attempt = run.attempt(
                 &[position],
                 system(&[position], &run),
-                isolation.hangs.begin(position),
+                isolation.begin_postponed(position),
             );
             run.concurrent
                 .insert((run.now_ms + ms(attempt.took), position), attempt);
@@ -104,7 +105,8 @@ fn run(
                 .filter(|n| !isolation.aside().contains(*n))
                 .take(100)
                 .collect();
-            let (batch, is_retry) = match isolation.next(new.first().copied(), now) {
+            let is_idle = new.is_empty();
+            let (batch, is_retry): (Vec<u64>, _) = match isolation.next(new.first().copied(), now) {
                 Step::Write { messages, through } => (
                     new.into_iter()
                         .take(messages)
@@ -126,7 +128,15 @@ fn run(
                     continue;
                 }
             };
-            let attempt = run.attempt(&batch, system(&batch, &run), isolation.deadline(now));
+            let deadline = isolation.deadline(batch[0], now).or_else(|| {
+                let patience = isolation.patience(is_retry && is_idle)?;
+                let next = waiting().find(|n| *n != batch[0] && !isolation.aside().contains(*n))?;
+                Some(
+                    patience
+                        + Duration::from_millis((next * interval_ms).saturating_sub(run.now_ms)),
+                )
+            });
+            let attempt = run.attempt(&batch, system(&batch, &run), deadline);
             run.now_ms += ms(attempt.took);
             let now = at(run.now_ms);
             let decision = if is_retry {
@@ -142,9 +152,11 @@ fn run(
                 run.pauses += 1;
                 run.now_ms += ms(isolation.back_off());
             }
-            Decision::Drop => run
-                .dropped
-                .extend(queue.take(&attempt.messages[0].position)),
+            Decision::Drop => {
+                let position = attempt.messages[0].position;
+                isolation.forget(position);
+                run.dropped.extend(queue.take(&position));
+            }
             Decision::Rewind => last_aside = 0,
             Decision::Continue | Decision::Report => {}
         }
@@ -360,6 +372,48 @@ fn one_hanging_message_in_a_hundred_leaves_the_others_their_rate() {
 }
 
 #[test]
+fn a_hanging_message_delays_no_other_by_ten_seconds_and_is_dropped_within_two_timeouts() {
+    for (interval_ms, hanging) in [100, 1_000, 7_000, 100_000]
+        .into_iter()
+        .flat_map(|interval_ms| [1, 2, 20].map(|hanging| (interval_ms, hanging)))
+    {
+        let mut delay_max_ms = 0;
+        let mut dropped_ms = 0;
+        let run = run(30, interval_ms, |batch, run| {
+            let hangs = batch.contains(&hanging);
+            if hangs {
+                dropped_ms = run.now_ms + TIMEOUT_MS;
+            } else {
+                delay_max_ms = delay_max_ms.max(run.now_ms - batch[0] * interval_ms);
+            }
+            hangs_if(hangs, 20)
+        });
+        let waited_ms = dropped_ms - (hanging + 1) * interval_ms;
+        assert!(
+            delay_max_ms < 10_000 && waited_ms < 2 * TIMEOUT_MS,
+            "{interval_ms} ms, message {hanging}: {delay_max_ms} ms, {waited_ms} ms"
+        );
+        assert!(run.passed.len() == 29 && run.passed.is_sorted());
+        assert_eq!(run.dropped, [hanging].into());
+    }
+}
+
+#[test]
+fn each_further_hanging_message_of_a_series_delays_the_others_by_a_second_at_most() {
+    for series in [2, 5, 10, 20] {
+        let run = run(series + 2, 0, |batch, _| {
+            hangs_if(batch.iter().any(|n| *n <= series), 2)
+        });
+        assert_eq!(run.dropped, (1..=series).collect());
+        assert!(
+            run.last_passed_ms < 9_000 + series * 1_000,
+            "{series}: {} ms",
+            run.last_passed_ms
+        );
+    }
+}
+
+#[test]
 fn hanging_messages_are_dropped_while_the_others_keep_coming() {
     let mut kept_max = 0;
     run(30_000, 10, |batch, run| {
@@ -552,6 +606,7 @@ fn a_message_that_is_set_aside_after_repeated_writes_has_been_failing_since_the_
         100,
         (Duration::from_millis(500), Duration::from_secs(10)),
         Writes::Concurrent,
+        Duration::from_millis(TIMEOUT_MS),
     );
     let start = Instant::now();
     let attempt = Run::default().attempt(&[1], (Some(Cause::Busy), 2), None);

@@ -35,7 +35,7 @@ pub enum LeftOut {
     Excluded,
     /// The external system had confirmed the message, and no longer has it.
     Lost,
-    /// A refused message, which is counted as that too, did not fit into the dead letters.
+    /// A refused message did not fit into the dead letters, and stays queued.
     DeadLettersFull,
 }
 

@@ -59,6 +59,10 @@ impl Rounds {
         Some(Step::Retry(vec![revisit.or(oldest)?]))
     }
 
+    pub(super) fn is_last_probe(&self) -> bool {
+        self.probes_left <= 1
+    }
+
     pub(super) fn probe_failed(&mut self, probe: &Attempt) {
         self.probes_left = self.probes_left.saturating_sub(1);
         if probe.has_hung() || (probe.took > SLOW_PROBE && !probe.is_abandoned) {

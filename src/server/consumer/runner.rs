@@ -12,6 +12,7 @@ use futures_util::future::BoxFuture;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout_at};
 
+use super::aside::Aside;
 use super::dead_letters::Moves;
 use super::durable::{self, ConsumerSpec, Control};
 use super::finished::Finished;
@@ -39,6 +40,8 @@ pub(super) const RESUBMIT_PAUSE: Duration = Duration::from_millis(50);
 const ACKNOWLEDGEMENTS_MAX: usize = 16;
 /// A backlog is late if its next message has waited this long beyond the linger time.
 const LATE: Duration = Duration::from_secs(3);
+const DEAD_LETTERS_FULL: &str =
+    "the dead letters are full, so refused messages stay queued; replay or purge the dead letters";
 
 pub(super) struct Runner<'a> {
     pub(super) node: &'a ServerContext,
@@ -103,7 +106,12 @@ impl Runner<'_> {
         let mut progress = Progress {
             epoch,
             reader: Reader::new(self.node, self.cluster, self.spec, epoch),
-            isolation: Isolation::new(self.spec.batch_messages_max, self.spec.retry_pause, writes),
+            isolation: Isolation::new(
+                self.spec.batch_messages_max,
+                self.spec.retry_pause,
+                writes,
+                sink.timeout(),
+            ),
             concurrent: Concurrent::default(),
             acknowledging: VecDeque::new(),
         };
@@ -325,12 +333,22 @@ impl Runner<'_> {
         kind: Kind,
     ) -> Result<(), Interruption> {
         let steps = self.prepare(progress, &mut batch).await?;
-        if batch.is_empty() {
+        let Some(first) = batch.first().map(|item| item.id.position) else {
             return self.acknowledge(progress, steps).await;
-        }
-        let deadline = progress.isolation.deadline(Instant::now());
+        };
+        let deadline = progress.isolation.deadline(first, Instant::now());
+        let is_lone_retry = kind == Kind::Retry && progress.reader.items().is_empty();
+        let patience = progress.isolation.patience(is_lone_retry);
+        let more = progress.reader.wait_for_more();
+        let is_alone = batch.len() == 1;
+        let overdue = async {
+            if deadline.is_none() && patience.is_some() && is_alone {
+                more.await;
+            }
+            sleep(deadline.or(patience).unwrap_or(Duration::MAX)).await;
+        };
         let (ended, ()) = tokio::join!(
-            async { writes::write(&mut *sink.lock().await, batch, deadline).await },
+            async { writes::write(&mut *sink.lock().await, batch, overdue).await },
             progress.reader.fill(progress.isolation.aside())
         );
         self.conclude(progress, ended, kind, steps).await
@@ -345,7 +363,7 @@ impl Runner<'_> {
         let mut batch = self.read_aside(progress, vec![position]).await?;
         let steps = self.prepare(progress, &mut batch).await?;
         if let Some(item) = batch.pop() {
-            let deadline = progress.isolation.hangs.begin(position);
+            let deadline = progress.isolation.begin_postponed(position);
             let sink = sink.lock().await.concurrent().ok_or(Interruption::Ended)?;
             progress.concurrent.begin(sink, item, deadline);
         }
@@ -369,7 +387,11 @@ impl Runner<'_> {
         mut steps: Finished,
     ) -> Result<(), Interruption> {
         let is_retry = kind == Kind::Retry;
-        let messages = self.record(&batch, &written, &skipped, &mut steps);
+        let aside = progress.isolation.aside();
+        let messages = self.record(&batch, &written, &skipped, aside, &mut steps);
+        let was_kept = batch
+            .first()
+            .is_some_and(|item| aside.is_kept(item.id.position));
         let passed = messages
             .iter()
             .filter(|tried| tried.fate == Fate::Passed)
@@ -398,14 +420,26 @@ impl Runner<'_> {
         if !progress.isolation.hangs.is_running() {
             progress.concurrent = Concurrent::default();
         }
-        if let Some(failure) = written.failure.as_ref().filter(|_| !is_abandoned) {
+        if let Some(failure) =
+            (written.failure.as_ref()).filter(|_| !is_abandoned && unfinished > 0)
+        {
             self.reporter.note_error(&failure.text);
         }
         let has_progress =
             unfinished == 0 || (attempt.cause == Some(Cause::Deferred) && unfinished < batch.len());
-        self.report_decision(decision, &batch, &written, has_progress, &mut steps);
-        if decision == Decision::Drop && progress.isolation.aside().oldest_ms().is_none() {
-            self.reporter.running();
+        match (decision, &written.failure, batch.first()) {
+            (Decision::Drop, failure, Some(item)) => {
+                let cause = failure.as_ref().map_or("no reason given", |it| &it.text);
+                if self.refuse(item, DropReason::InternalError, cause, was_kept, &mut steps) {
+                    progress.isolation.forget(item.id.position);
+                }
+                if progress.isolation.aside().oldest_ms().is_none() {
+                    self.reporter.running();
+                }
+            }
+            (Decision::Report, Some(failure), _) => self.reporter.failing(&failure.text),
+            _ if has_progress => self.reporter.running(),
+            _ => {}
         }
         let is_next = |tried: &Tried| {
             !is_retry
@@ -437,41 +471,33 @@ impl Runner<'_> {
         }
     }
 
-    /// Updates the connector's status, and adds a message that is dropped to `steps`.
-    fn report_decision(
+    /// Reports a refused message, and returns whether it leaves the queue. It stays if the dead
+    /// letters are full, which is counted unless it `was_kept` before.
+    fn refuse(
         &self,
-        decision: Decision,
-        batch: &[Item],
-        written: &Written,
-        has_progress: bool,
+        item: &Item,
+        reason: DropReason,
+        detail: &str,
+        was_kept: bool,
         steps: &mut Finished,
-    ) {
-        match (decision, &written.failure, batch.first()) {
-            (Decision::Drop, failure, Some(item)) => {
-                let cause = failure
-                    .as_ref()
-                    .map_or("no reason given", |failure| &failure.text);
-                let detail = format!(
-                    "the message failed alone at every attempt: {cause} (topic {:?})",
-                    item.message.topic
-                );
-                self.reporter.left_out(LeftOut::Refused, 1, detail);
-                self.refuse(item, DropReason::InternalError, cause, steps);
+    ) -> bool {
+        if !self.spec.keeps_dead_letters {
+            steps.refuse(item.id.position, reason, detail);
+        } else if !self.begin_move(item, reason, detail) {
+            self.reporter.note_error(DEAD_LETTERS_FULL);
+            if !was_kept {
+                self.left_out(item, LeftOut::DeadLettersFull, DEAD_LETTERS_FULL);
             }
-            (Decision::Report, Some(failure), _) => {
-                self.reporter.failing(&failure.text);
-            }
-            _ if has_progress => self.reporter.running(),
-            _ => {}
+            return false;
         }
+        self.left_out(item, LeftOut::of_rejection(reason), detail);
+        true
     }
 
-    fn refuse(&self, item: &Item, reason: DropReason, detail: &str, steps: &mut Finished) {
-        if self.spec.keeps_dead_letters {
-            self.moves.push(item, reason, detail);
-        } else {
-            steps.refuse(item.id.position, reason, detail);
-        }
+    fn left_out(&self, item: &Item, reason: LeftOut, detail: &str) {
+        let topic = &item.message.topic;
+        self.reporter
+            .left_out(reason, 1, format_args!("{detail} (topic {topic:?})"));
     }
 
     pub(super) fn submit_steps(&self, epoch: u64, steps: Finished) -> Vec<Submitted> {
@@ -578,6 +604,7 @@ impl Runner<'_> {
         batch: &[Item],
         written: &Written,
         skipped: &[Skipped],
+        aside: &Aside,
         steps: &mut Finished,
     ) -> Vec<Tried> {
         let mut messages = Vec::with_capacity(batch.len());
@@ -587,25 +614,23 @@ impl Runner<'_> {
             .map(|&(index, reason, detail)| (index, (reason, detail)))
             .collect();
         for (index, item) in batch.iter().enumerate() {
-            let left_out = |reason, detail: &str| {
-                self.reporter.left_out(
-                    reason,
-                    1,
-                    format_args!("{detail} (topic {:?})", item.message.topic),
-                );
-                Fate::LeftOut
-            };
             let position = item.id.position;
             let fate = match written.verdicts.get(index) {
                 Some(Verdict::Done) => {
                     steps.push(position, QueueStep::Completed);
                     skipped
                         .get(&index)
-                        .map_or(Fate::Passed, |&(reason, detail)| left_out(reason, detail))
+                        .map_or(Fate::Passed, |&(reason, detail)| {
+                            self.left_out(item, reason, detail);
+                            Fate::LeftOut
+                        })
                 }
                 Some(Verdict::Rejected { reason, detail }) => {
-                    self.refuse(item, *reason, detail, steps);
-                    left_out(LeftOut::of_rejection(*reason), detail)
+                    if self.refuse(item, *reason, detail, aside.is_kept(position), steps) {
+                        Fate::LeftOut
+                    } else {
+                        Fate::Kept
+                    }
                 }
                 Some(Verdict::Retry) | None => Fate::Unfinished,
             };
@@ -615,7 +640,10 @@ impl Runner<'_> {
                 fate,
             });
         }
-        self.reporter.sample_refusals(&written.verdicts);
+        // The retries of a few kept messages do not mean that every message is refused.
+        if messages.iter().any(|tried| tried.fate != Fate::Kept) {
+            self.reporter.sample_refusals(&written.verdicts);
+        }
         messages
     }
 

@@ -76,6 +76,12 @@ pub trait Sink: Send + 'static {
         None
     }
 
+    /// The longest time of a write. Only a sink with [`Self::concurrent`] needs to give it.
+    #[doc(hidden)]
+    fn timeout(&self) -> Duration {
+        Duration::ZERO
+    }
+
     /// A further sink for replays. Without one, their writes take turns with those of the queue.
     #[doc(hidden)]
     fn for_replays(&self) -> Option<Self>
@@ -101,7 +107,8 @@ pub enum Cause {
     Outage,
     /// A timeout that no single message causes. Writes get smaller.
     Slow,
-    /// A timeout that a message may cause. Writes get smaller, and it counts as `Unclear`.
+    /// A timeout that a message may cause. Writes get smaller. A message that times out while
+    /// later ones pass is a dead letter.
     TimedOut,
     /// A message or an outage. A message that keeps failing while others pass is a dead letter.
     Unclear,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tokio::task::JoinSet;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep};
 
 use super::sink::{Cause, Failure, Item, Sink, Skipped, Written};
 
@@ -19,20 +19,22 @@ pub(super) struct Ended {
     pub(super) is_abandoned: bool,
 }
 
+/// The write is abandoned when `overdue` resolves.
 pub(super) async fn write(
     sink: &mut impl Sink,
     batch: Vec<Item>,
-    deadline: Option<Duration>,
+    overdue: impl Future<Output = ()>,
 ) -> Ended {
     let began = Instant::now();
-    let written = timeout(deadline.unwrap_or(Duration::MAX), sink.write(&batch)).await;
+    let written = tokio::select! {
+        biased;
+        written = sink.write(&batch) => Some(written),
+        () = overdue => None,
+    };
     let took = began.elapsed();
-    let is_abandoned = written.is_err();
-    let written = written.unwrap_or_else(|_| {
-        Written::failed(Failure::new(
-            "after a timeout, a write took much longer than usual",
-        ))
-    });
+    let is_abandoned = written.is_none();
+    let written = written
+        .unwrap_or_else(|| Written::failed(Failure::new("a write took much longer than usual")));
     let cause = if is_abandoned {
         Some(Cause::TimedOut)
     } else {
@@ -72,8 +74,9 @@ impl Concurrent {
     pub(super) fn begin(&mut self, mut sink: impl Sink, item: Item, deadline: Option<Duration>) {
         let position = item.id.position;
         self.bytes.insert(position, item.message.size_bytes());
+        let overdue = sleep(deadline.unwrap_or(Duration::MAX));
         self.tasks
-            .spawn(async move { (position, write(&mut sink, vec![item], deadline).await) });
+            .spawn(async move { (position, write(&mut sink, vec![item], overdue).await) });
     }
 
     /// Waits until a write ends. Returns `None` if its task has failed. Cancelling this loses no
