@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use super::grace::Grace;
-use super::overflow::Overflow;
+use super::early_drop::EarlyDrop;
 use super::pace::{Pace, Progress};
 use super::reading::{Failure, Next, Plan, Request, Sample, Schedule, capped_ms};
+use super::wait_allowance::WaitAllowance;
 use super::window::{FULL, Window};
 use crate::routing::RouteState;
 
@@ -19,12 +19,12 @@ const HELD_MS: u64 = 500;
 #[non_exhaustive]
 pub enum State {
     HasRoom,
-    /// It uses its grace while it delays another receiver.
+    /// It uses its allowance while it delays another receiver.
     Full,
     Slow,
     Released(Reason),
     /// It is released, and this node drops what does not fit.
-    Overflowing,
+    DroppingEarly,
 }
 
 /// Why no publisher waits for a receiver.
@@ -34,7 +34,7 @@ pub enum Reason {
     Stalled,
     SlowCleanSession,
     /// On this node or on another.
-    GraceUsed,
+    AllowanceUsed,
 }
 
 /// The answer for one message and one receiver.
@@ -69,7 +69,7 @@ pub struct Status {
     /// No publisher waits for the receiver, however full it is.
     pub is_released: bool,
     /// This node drops what does not fit.
-    pub is_overflowing: bool,
+    pub drops_early: bool,
     /// The waiting publishers, unless the wait is brief.
     pub held_publishers: u32,
 }
@@ -102,8 +102,8 @@ pub struct Monitor {
     is_auto: bool,
     schedule: Schedule,
     progress: Progress,
-    grace: Grace,
-    overflow: Overflow,
+    allowance: WaitAllowance,
+    early_drop: EarlyDrop,
     /// The results of the last sample.
     fill: u32,
     pace: Pace,
@@ -124,12 +124,12 @@ impl Monitor {
             is_auto,
             schedule: Schedule::new(),
             progress: Progress::default(),
-            grace: if fill > FULL - FULL / 64 {
-                Grace::after_overflow()
+            allowance: if fill > FULL - FULL / 64 {
+                WaitAllowance::for_full_queue()
             } else {
-                Grace::default()
+                WaitAllowance::default()
             },
-            overflow: Overflow::default(),
+            early_drop: EarlyDrop::default(),
             fill,
             pace: Pace::Normal,
             was_full: false,
@@ -145,13 +145,13 @@ impl Monitor {
         let reason = match self.pace {
             Pace::Stalled => Reason::Stalled,
             Pace::SlowCleanSession => Reason::SlowCleanSession,
-            _ if self.grace.is_released() => Reason::GraceUsed,
+            _ if self.allowance.is_released() => Reason::AllowanceUsed,
             Pace::Slow => return State::Slow,
             Pace::Normal if self.was_full => return State::Full,
             Pace::Normal => return State::HasRoom,
         };
-        if self.overflow.is_active() {
-            State::Overflowing
+        if self.early_drop.is_active() {
+            State::DroppingEarly
         } else {
             State::Released(reason)
         }
@@ -161,7 +161,7 @@ impl Monitor {
         Status {
             fill: self.fill,
             is_released: self.is_released(),
-            is_overflowing: self.overflow.is_active(),
+            drops_early: self.early_drop.is_active(),
             held_publishers: self.held_publishers,
         }
     }
@@ -180,7 +180,7 @@ impl Monitor {
     /// Notes a message that has other receivers too.
     #[inline]
     pub fn on_shared_message(&mut self) {
-        self.grace.on_shared_message();
+        self.allowance.on_shared_message();
     }
 
     /// Decides on a message of `weight` that follows `used`. It `is_next` if no waiting publisher
@@ -196,9 +196,9 @@ impl Monitor {
         droppable: impl FnOnce() -> Option<(RouteState, u64)>,
     ) -> Verdict {
         match self.state() {
-            State::Released(_) | State::Overflowing => {
+            State::Released(_) | State::DroppingEarly => {
                 let is_dropped =
-                    droppable().is_some_and(|(owner, now_ms)| self.overflow.drops(owner, now_ms));
+                    droppable().is_some_and(|(owner, now_ms)| self.early_drop.drops(owner, now_ms));
                 if is_dropped {
                     Verdict::Drop
                 } else {
@@ -216,13 +216,13 @@ impl Monitor {
 
     /// Follows another node's release, unless the queue has emptied since.
     pub fn on_peer_release(&mut self, for_ms: u64) {
-        self.grace.release(for_ms);
+        self.allowance.release(for_ms);
     }
 
     /// Begins a reading, which ends with `on_sample` or `on_failure`.
     pub fn plan(&mut self, request: Request) -> Plan {
         self.schedule
-            .plan(request, self.was_released, self.overflow.is_active())
+            .plan(request, self.was_released, self.early_drop.is_active())
     }
 
     pub fn on_failure(&self, now: Duration) -> Failure {
@@ -234,13 +234,13 @@ impl Monitor {
         let was_slow = self.pace == Pace::Slow;
         let elapsed_ms = self.measure(sample);
         self.was_full = self.is_full(window);
-        self.update_grace(elapsed_ms, demand.delays_others, request.is_replicated);
+        self.update_allowance(elapsed_ms, demand.delays_others, request.is_replicated);
         self.was_released = self.is_released();
         self.update_held(elapsed_ms, demand);
 
         if demand.waiting == 0
             && !window.needs_monitor(self.fill, demand.used)
-            && self.grace.is_unused()
+            && self.allowance.is_unused()
         {
             return Decision {
                 resume: 0,
@@ -251,7 +251,7 @@ impl Monitor {
             };
         }
         let (resume, turn) = match self.state() {
-            State::Released(_) | State::Overflowing => (demand.waiting, TURN_MIN),
+            State::Released(_) | State::DroppingEarly => (demand.waiting, TURN_MIN),
             // Messages that have other receivers no longer wait.
             State::Slow if !was_slow => (demand.waiting, TURN_MIN),
             State::HasRoom | State::Full | State::Slow => self.share_room(demand, window),
@@ -259,21 +259,21 @@ impl Monitor {
         Decision {
             resume,
             turn,
-            announce_ms: self.schedule.announcement(self.grace.release_ms()),
+            announce_ms: self.schedule.announcement(self.allowance.release_ms()),
             status: self.status(),
             next: self
                 .schedule
-                .next(demand.waiting > 0, self.overflow.is_active()),
+                .next(demand.waiting > 0, self.early_drop.is_active()),
         }
     }
 
-    /// Updates the fill, the pace and the overflow. Returns the milliseconds since the reading
+    /// Updates the fill, the pace and the early drops. Returns the milliseconds since the reading
     /// before.
     fn measure(&mut self, Sample { plan, reading, now }: Sample) -> u64 {
         let Some(reading) = reading else {
             self.fill = FULL;
             self.pace = Pace::Stalled;
-            self.overflow.record(None, 0);
+            self.early_drop.record(None, 0);
             return 0;
         };
         let has_progressed =
@@ -282,19 +282,19 @@ impl Monitor {
         let elapsed_ms = self.schedule.on_reading(plan, has_progressed, now);
         self.fill = reading.fill;
         self.pace = self.progress.pace(self.is_auto, plan.request.is_replicated);
-        self.overflow
+        self.early_drop
             .record(self.schedule.occupancy(plan.request, reading), elapsed_ms);
         elapsed_ms
     }
 
-    fn update_grace(&mut self, elapsed_ms: u64, delays_others: bool, is_replicated: bool) {
+    fn update_allowance(&mut self, elapsed_ms: u64, delays_others: bool, is_replicated: bool) {
         // At such a rate, the commits of a replicated queue set its pace, and not the client.
         let is_paced_by_commits = self.progress.is_fast(elapsed_ms) && is_replicated;
         if self.was_full {
-            self.grace
+            self.allowance
                 .on_full(elapsed_ms, delays_others && !is_paced_by_commits);
         } else {
-            self.grace.on_half_empty(elapsed_ms, FULL / self.unit);
+            self.allowance.on_half_empty(elapsed_ms, FULL / self.unit);
         }
     }
 
@@ -324,7 +324,7 @@ impl Monitor {
     }
 
     fn is_released(&self) -> bool {
-        matches!(self.state(), State::Released(_) | State::Overflowing)
+        matches!(self.state(), State::Released(_) | State::DroppingEarly)
     }
 
     /// Whether the queue is above two thirds of the ceiling, which is half of its limit on a single

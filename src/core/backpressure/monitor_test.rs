@@ -5,7 +5,7 @@ const LIMIT: u32 = 1_000;
 const UNIT: u32 = FULL / LIMIT;
 const STEP: Duration = Duration::from_millis(100);
 const STALLED: State = State::Released(Reason::Stalled);
-const GRACE_USED: State = State::Released(Reason::GraceUsed);
+const GRACE_USED: State = State::Released(Reason::AllowanceUsed);
 
 /// A receiver on a single node, whose queue is read every 0.1 s.
 struct Receiver {
@@ -60,7 +60,7 @@ impl Receiver {
         receiver
     }
 
-    fn without_grace() -> Self {
+    fn without_allowance() -> Self {
         let mut receiver = Self::auto();
         receiver.demand.delays_others = true;
         receiver.ms_until(GRACE_USED);
@@ -70,14 +70,14 @@ impl Receiver {
         }
     }
 
-    fn overflowing() -> Self {
+    fn dropping_early() -> Self {
         let mut receiver = Self {
             messages: LIMIT,
             demand: Demand::default(),
             ..Self::stalled()
         };
         receiver.flood();
-        receiver.ms_until(State::Overflowing);
+        receiver.ms_until(State::DroppingEarly);
         receiver
     }
 
@@ -311,7 +311,7 @@ fn the_release_of_a_peer_applies_only_to_a_full_queue() {
 fn a_release_ends_when_the_queue_has_been_half_empty_for_half_a_second() {
     let mut receiver = Receiver {
         messages: 500,
-        ..Receiver::without_grace()
+        ..Receiver::without_allowance()
     };
     receiver.read();
     assert_eq!(receiver.ms_until(State::HasRoom), 500);
@@ -319,31 +319,31 @@ fn a_release_ends_when_the_queue_has_been_half_empty_for_half_a_second() {
 
 #[test]
 fn a_release_ends_10_s_after_the_last_shared_message() {
-    let mut receiver = Receiver::without_grace();
+    let mut receiver = Receiver::without_allowance();
     receiver.stays(GRACE_USED, 5_000);
     receiver.monitor.on_shared_message();
     assert_eq!(receiver.ms_until(State::Full), 10_000);
 }
 
 #[test]
-fn a_released_receiver_overflows_only_under_a_flood() {
+fn early_drops_begin_only_under_a_flood() {
     let mut receiver = Receiver {
         messages: 990,
         ..Receiver::stalled()
     };
     receiver.stays(STALLED, 1_000);
     assert_eq!(receiver.flood(), 0);
-    receiver.stays(State::Overflowing, 200);
+    receiver.stays(State::DroppingEarly, 200);
     assert_eq!(receiver.flood(), 90);
 }
 
 #[test]
-fn an_overflow_ends_with_the_flood_or_when_the_queue_is_less_than_half_full() {
-    assert_eq!(Receiver::overflowing().ms_until(STALLED), 500);
+fn early_drops_end_with_the_flood_or_when_the_queue_is_less_than_half_full() {
+    assert_eq!(Receiver::dropping_early().ms_until(STALLED), 500);
     assert_eq!(
         Receiver {
             messages: 499,
-            ..Receiver::overflowing()
+            ..Receiver::dropping_early()
         }
         .ms_until(STALLED),
         100
@@ -351,10 +351,10 @@ fn an_overflow_ends_with_the_flood_or_when_the_queue_is_less_than_half_full() {
 }
 
 #[test]
-fn nothing_is_dropped_once_the_release_of_an_overflowing_receiver_ends() {
+fn nothing_is_dropped_once_the_release_ends() {
     let mut receiver = Receiver {
         per_second: 10,
-        ..Receiver::overflowing()
+        ..Receiver::dropping_early()
     };
     assert_eq!(receiver.flood(), 100);
     assert_eq!(receiver.ms_until(State::Full), 100);
@@ -362,7 +362,7 @@ fn nothing_is_dropped_once_the_release_of_an_overflowing_receiver_ends() {
 }
 
 #[test]
-fn a_monitor_stops_only_with_room_without_demand_and_with_an_unused_grace() {
+fn a_monitor_stops_only_with_room_without_demand_and_with_an_unused_allowance() {
     for (messages, used, waiting, stops) in [
         (375, 187, 0, true),
         (376, 0, 0, false),
@@ -389,7 +389,7 @@ fn a_monitor_stops_only_with_room_without_demand_and_with_an_unused_grace() {
     assert!(
         !Receiver {
             messages: 0,
-            ..Receiver::without_grace()
+            ..Receiver::without_allowance()
         }
         .read()
         .stops()
@@ -397,7 +397,7 @@ fn a_monitor_stops_only_with_room_without_demand_and_with_an_unused_grace() {
 }
 
 #[test]
-fn a_fast_queue_uses_its_grace_only_if_it_is_in_memory() {
+fn a_fast_queue_uses_its_allowance_only_if_it_is_in_memory() {
     let mut receiver = Receiver {
         per_second: 2_000,
         ..Receiver::auto()
@@ -439,8 +439,8 @@ fn the_pause_doubles_without_progress_and_the_longest_pause_is_followed_by_a_cat
 }
 
 #[test]
-fn an_overflowing_queue_is_read_every_20_ms_and_confirmed_after_250_ms_without_an_entry() {
-    let mut receiver = Receiver::overflowing();
+fn during_early_drops_a_queue_is_read_every_20_ms_and_confirmed_after_250_ms_without_an_entry() {
+    let mut receiver = Receiver::dropping_early();
     assert_eq!(receiver.read().next, Next::Idle(Duration::from_millis(20)));
     for (after_ms, catch_up) in [(249, false), (250, true)] {
         let request = Request {
@@ -453,7 +453,7 @@ fn an_overflowing_queue_is_read_every_20_ms_and_confirmed_after_250_ms_without_a
 
 #[test]
 fn a_release_is_announced_twice_a_second_with_less_time_than_is_left() {
-    let mut receiver = Receiver::without_grace();
+    let mut receiver = Receiver::without_allowance();
     assert_eq!(
         (0..10)
             .filter_map(|_| receiver.read().announce_ms)

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use super::overflow::{self, Occupancy};
+use super::early_drop::{self, Occupancy};
 use crate::routing::RouteState;
 
 /// The pause between readings doubles from the first value to the second while a receiver finishes
@@ -108,18 +108,13 @@ impl Schedule {
         }
     }
 
-    pub(super) fn plan(
-        &mut self,
-        request: Request,
-        is_released: bool,
-        is_overflowing: bool,
-    ) -> Plan {
-        let catch_up = if is_overflowing {
-            self.confirmed_ms = overflow::last_confirmed_ms(
+    pub(super) fn plan(&mut self, request: Request, is_released: bool, drops_early: bool) -> Plan {
+        let catch_up = if drops_early {
+            self.confirmed_ms = early_drop::last_confirmed_ms(
                 [self.confirmed_ms, request.last_entry_ms],
                 request.wall_ms,
             );
-            request.seen > 0 || request.wall_ms - self.confirmed_ms >= overflow::CONFIRM_MS
+            request.seen > 0 || request.wall_ms - self.confirmed_ms >= early_drop::CONFIRM_MS
         } else {
             !is_released && (request.seen > 0 || self.pause == PAUSE_MAX)
         };
@@ -152,7 +147,7 @@ impl Schedule {
     }
 
     pub(super) fn occupancy(&self, request: Request, reading: Reading) -> Option<Occupancy> {
-        let valid_ms = self.confirmed_ms..self.confirmed_ms + 2 * overflow::CONFIRM_MS;
+        let valid_ms = self.confirmed_ms..self.confirmed_ms + 2 * early_drop::CONFIRM_MS;
         Some(Occupancy {
             messages: reading.messages,
             limit: reading.discards_beyond?,
@@ -170,11 +165,11 @@ impl Schedule {
         left_ms.checked_sub(ANNOUNCE_INTERVAL_MS)
     }
 
-    pub(super) fn next(&self, has_waiting_publishers: bool, is_overflowing: bool) -> Next {
+    pub(super) fn next(&self, has_waiting_publishers: bool, drops_early: bool) -> Next {
         if has_waiting_publishers {
             Next::Sleep(self.pause)
-        } else if is_overflowing {
-            Next::Idle(Duration::from_millis(overflow::READ_INTERVAL_MS))
+        } else if drops_early {
+            Next::Idle(Duration::from_millis(early_drop::READ_INTERVAL_MS))
         } else {
             Next::Idle(IDLE_PAUSE)
         }

@@ -7,7 +7,7 @@ fn healthy() -> Receiver {
     Receiver::clean(|_| 100_000)
 }
 
-/// A flood for a healthy subscriber and a slow one, which has used its grace.
+/// A flood for a healthy subscriber and a slow one, which has used its allowance.
 fn released(watcher: Receiver) -> Node<2> {
     let mut node = Node::new(|_| 5_000, [watcher, healthy()]);
     node.run(3_000);
@@ -78,7 +78,7 @@ fn a_persistent_receiver_that_is_paced_by_commits_loses_nothing_beside_a_clean_o
 }
 
 #[test]
-fn a_receiver_that_empties_its_queue_in_batches_gets_one_grace() {
+fn a_receiver_that_empties_its_queue_in_batches_gets_one_allowance() {
     let batching = Receiver::clean(|ms| if ms.is_multiple_of(700) { 1_000_000 } else { 0 });
     let [batching, _] = Node::new(|_| 5_000, [batching, healthy()]).run(15_000);
     assert!(batching.waited_ms < 3_000, "{batching:?}");
@@ -99,7 +99,7 @@ fn a_slow_receiver_with_a_short_queue_is_released() {
 }
 
 #[test]
-fn a_watcher_gets_no_new_grace_by_reconnecting() {
+fn a_watcher_gets_no_new_allowance_by_reconnecting() {
     let mut node = released(Receiver::persistent(|_| 40));
     node.receivers[0].reconnect();
     let [watcher, _] = node.run(3_000);

@@ -26,7 +26,7 @@ impl State {
         bounds: Bounds,
     ) -> Outcome {
         let (options, targets) = RoutingOptions::split(targets);
-        let bounds = self.with_overflow(bounds, options.is_burst);
+        let bounds = self.with_excess(bounds, options.is_burst);
         self.payloads.message_arrived(message, targets.len());
         scope.refused = false;
         for target in targets {
@@ -116,9 +116,8 @@ impl State {
         }
         let retained_origin = entry.retained_origin;
         let owner = || QueueOwner::Session(client.clone());
-        let pushed = if bounds.may_overflow(&session.queue, &session.queue_head) && !retained_origin
-        {
-            self.push_overflowing(&owner(), entry, bounds)
+        let pushed = if bounds.may_exceed(&session.queue, &session.queue_head) && !retained_origin {
+            self.push_beyond_limit(&owner(), entry, bounds)
         } else {
             let queue = (&mut *session.queue, &mut session.queue_head);
             self.queues.push(queue, entry, bounds, owner, &mut self.due)

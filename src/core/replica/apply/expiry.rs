@@ -157,7 +157,7 @@ impl State {
             .forget_assigned(&owner, expired.seq(), &mut self.dirty);
         self.queues
             .forget_entry(&owner, &expired, &mut self.dirty, &mut self.payloads);
-        self.recount_overflow(&owner);
+        self.recount_excess(&owner);
         if !is_heard {
             if let Some((header, _)) = self.header_of_taken(&owner, expired) {
                 self.count_expired(scope, &header, qos, receiver);

@@ -49,8 +49,8 @@ impl State {
         let former_limit = std::mem::replace(&mut group.queue_head.limit, limit);
         group.queue_head.discard_oldest = discard_oldest;
         let owner = || QueueOwner::Group(id.clone());
-        let pushed = if bounds.may_overflow(&group.queue, &group.queue_head) {
-            self.push_overflowing(&owner(), entry, bounds)
+        let pushed = if bounds.may_exceed(&group.queue, &group.queue_head) {
+            self.push_beyond_limit(&owner(), entry, bounds)
         } else {
             let queue = (&mut group.queue, &mut group.queue_head);
             self.queues.push(queue, entry, bounds, owner, &mut self.due)

@@ -4,12 +4,12 @@ mod channel;
 mod connect;
 mod ending;
 mod enqueue;
+mod excess;
 mod expiry;
 mod failover;
 mod group;
 mod identity;
 mod outbox;
-mod overflow;
 mod presence;
 mod removal;
 mod restore;
@@ -30,6 +30,8 @@ mod consumer_test;
 #[cfg(test)]
 mod deadlines_test;
 #[cfg(test)]
+mod excess_test;
+#[cfg(test)]
 mod failover_test;
 #[cfg(test)]
 mod held_test;
@@ -39,8 +41,6 @@ mod identity_test;
 mod large_payload_test;
 #[cfg(test)]
 mod limits_test;
-#[cfg(test)]
-mod overflow_test;
 #[cfg(test)]
 mod presence_test;
 #[cfg(test)]
@@ -396,7 +396,7 @@ impl State {
             Extension::With { options, command } => {
                 return self.apply_with(scope, options, command);
             }
-            Extension::SetExcessMax(max) => self.overflows.set_max(*max, &mut self.dirty),
+            Extension::SetExcessMax(max) => self.excesses.set_max(*max, &mut self.dirty),
             Extension::DropExcess { owner } => self.drop_excess(scope, owner),
         }
         Outcome::Done

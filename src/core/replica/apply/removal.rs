@@ -87,7 +87,7 @@ impl State {
             &mut self.dirty,
             &mut self.payloads,
         );
-        self.overflows.set(owner, None, &mut self.dirty);
+        self.excesses.set(owner, None, &mut self.dirty);
         self.count_slots(scope, owner, &queue.entries, reason);
     }
 
@@ -120,7 +120,7 @@ impl State {
             self.sessions
                 .forget_assigned(owner, slot.seq(), &mut self.dirty);
         }
-        self.recount_overflow(owner);
+        self.recount_excess(owner);
         self.count_slots(scope, owner, &slots, reason);
         slots
     }
@@ -206,7 +206,7 @@ impl State {
         for seq in messages.keys() {
             self.sessions.forget_assigned(owner, *seq, &mut self.dirty);
         }
-        self.recount_overflow(owner);
+        self.recount_excess(owner);
         self.count_removed(
             scope,
             messages.into_values(),

@@ -28,7 +28,7 @@ const UNBOUNDED: Bounds = Bounds {
     extra_entries: usize::MAX,
     may_discard: false,
     kept_seq: 0,
-    overflow: None,
+    arrival: None,
 };
 
 impl State {

@@ -199,7 +199,7 @@ impl<'a> Exporter<'a> {
             | RecordKey::Rules
             | RecordKey::ChecksAllWills
             | RecordKey::ExcessMax
-            | RecordKey::Overflow(_)
+            | RecordKey::Excess(_)
             | RecordKey::Limits
             | RecordKey::Consumer(_)
             | RecordKey::Ended(_)

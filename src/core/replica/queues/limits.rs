@@ -22,8 +22,8 @@ pub(crate) struct Bounds {
     pub may_discard: bool,
     /// The entries up to this one are not discarded.
     pub kept_seq: u64,
-    /// `None` if the queue cannot exceed these bounds (see `overflow`).
-    pub overflow: Option<Arrival>,
+    /// `None` if the queue cannot exceed these bounds (see `excess`).
+    pub arrival: Option<Arrival>,
 }
 
 /// How a message came to a queue.
@@ -41,6 +41,6 @@ impl Bounds {
         extra_entries: 0,
         may_discard: true,
         kept_seq: 0,
-        overflow: None,
+        arrival: None,
     };
 }

@@ -1,12 +1,12 @@
 //! Replicated queues. `Queue` is one queue, `Queues` holds the limits and counts of all queues of a
 //! shard, and `Groups` owns the queues of shared subscriptions.
 
+mod excess;
 mod groups;
 mod held;
 mod lazy;
 mod limits;
 mod on_disk;
-mod overflow;
 mod queue;
 mod read;
 pub(crate) mod returned;
@@ -24,10 +24,10 @@ pub use queue::{IN_FLIGHT_MAX, Queue, QueueHead};
 pub use read::{Fetch, Found, QueueRead};
 pub use slot::{QueueEntry, QueueStep, Slot};
 
+pub(super) use excess::{Excess, Excesses};
 pub(super) use groups::Groups;
 pub(super) use limits::{Arrival, Bounds};
 pub(super) use on_disk::{NO_MESSAGE, RESIDENT_FIRST, decode_entry, fetch_entries};
-pub(super) use overflow::{Overflow, Overflows};
 pub(super) use queue::{ALL_ENTRIES, Pushed, RETAINED_ORIGIN_MAX};
 pub(super) use shard::{Loss, NewEntries, Queues};
 pub(super) use slot::SEQ_MAX;

@@ -126,21 +126,21 @@ impl Queue {
         mut entry: QueueEntry,
         bounds: Bounds,
     ) -> Pushed {
-        let (is_full, excess_bytes) = if entry.retained_origin {
+        let (is_full, bytes_to_free) = if entry.retained_origin {
             (self.retained_count as usize >= RETAINED_ORIGIN_MAX, 0)
         } else {
             (
                 self.is_full(head, bounds),
-                self.excess_bytes(entry.size_bytes(), bounds),
+                self.bytes_to_free(entry.size_bytes(), bounds),
             )
         };
         let mut discarded = Vec::new();
-        if is_full || excess_bytes > 0 {
+        if is_full || bytes_to_free > 0 {
             if head.discard_oldest && bounds.may_discard {
                 discarded = self.discard_oldest(
                     head.sent_seq.max(bounds.kept_seq),
                     entry.retained_origin,
-                    excess_bytes,
+                    bytes_to_free,
                 );
             }
             if discarded.is_empty() {
@@ -167,14 +167,14 @@ impl Queue {
     }
 
     /// The bytes that must leave before a message fits. It always fits an empty queue.
-    fn excess_bytes(&self, message_bytes: usize, bounds: Bounds) -> u64 {
+    fn bytes_to_free(&self, message_bytes: usize, bounds: Bounds) -> u64 {
         (self.bytes + message_bytes as u64)
             .saturating_sub(bounds.bytes_max)
             .min(self.bytes)
     }
 
     pub(crate) fn is_full_for(&self, head: &QueueHead, bytes: usize, bounds: Bounds) -> bool {
-        self.is_full(head, bounds) || self.excess_bytes(bytes, bounds) > 0
+        self.is_full(head, bounds) || self.bytes_to_free(bytes, bounds) > 0
     }
 
     /// Whether the queue has reached four fifths of its limit.

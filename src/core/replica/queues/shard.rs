@@ -85,7 +85,7 @@ impl Queues {
             extra_entries: 0,
             may_discard: !limits.reject,
             kept_seq: 0,
-            overflow: None,
+            arrival: None,
         };
         self.limits.map_or(Bounds::NONE, of)
     }

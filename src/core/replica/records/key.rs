@@ -65,7 +65,7 @@ pub(crate) enum RecordKey {
     /// See `Extension::SetExcessMax`.
     ExcessMax,
     /// A queue that may exceed its limit in messages.
-    Overflow(QueueOwner),
+    Excess(QueueOwner),
     Session(ByteString),
     QueueHead(ByteString),
     Subscription(ByteString, SubscriptionFilter),
@@ -139,7 +139,7 @@ const RETAINED_CURSOR: u8 = 0x17;
 const CONSUMER: u8 = 0x18;
 const CHECKPOINT: u8 = 0x19;
 const ENDED: u8 = 0x1A;
-const SESSION_OVERFLOW: u8 = 0x1B;
+const SESSION_EXCESS: u8 = 0x1B;
 const UNCONFIRMED: u8 = 0x1C;
 const CUT_OFF: u8 = 0x1D;
 const MISSING: u8 = 0x1E;
@@ -152,7 +152,7 @@ const WAITING: u8 = 0x24;
 const HELD: u8 = 0x28;
 const GROUP_EPOCH: u8 = 0x29;
 const FIRST_GROUP_SEQ: u8 = 0x2A;
-const GROUP_OVERFLOW: u8 = 0x2B;
+const GROUP_EXCESS: u8 = 0x2B;
 const RETAINED: u8 = 0x30;
 const CLAIM: u8 = 0x31;
 const OUTBOX: u8 = 0x40;
@@ -215,11 +215,9 @@ impl RecordKey {
             Self::Limits => vec![LIMITS],
             Self::Rules => vec![RULES],
             Self::ExcessMax => vec![EXCESS_MAX],
-            Self::Overflow(QueueOwner::Session(client)) => {
-                joined(SESSION_OVERFLOW, &[client.as_ref()])
-            }
-            Self::Overflow(QueueOwner::Group(GroupId { share, filter })) => joined(
-                GROUP_OVERFLOW,
+            Self::Excess(QueueOwner::Session(client)) => joined(SESSION_EXCESS, &[client.as_ref()]),
+            Self::Excess(QueueOwner::Group(GroupId { share, filter })) => joined(
+                GROUP_EXCESS,
                 &[&length(share), share.as_ref(), filter.as_ref()],
             ),
             Self::Session(client) => joined(SESSION, &[client.as_ref()]),
@@ -382,8 +380,8 @@ impl RecordKey {
                 [ACCESS_MERGED, key @ ..] => AccessRecord::Merged(Arc::from(&*name(key)?)),
                 _ => return Err("the key of an access record is malformed"),
             }),
-            SESSION_OVERFLOW => Self::Overflow(QueueOwner::Session(name(rest)?)),
-            GROUP_OVERFLOW => Self::Overflow(QueueOwner::Group(group(rest)?)),
+            SESSION_EXCESS => Self::Excess(QueueOwner::Session(name(rest)?)),
+            GROUP_EXCESS => Self::Excess(QueueOwner::Group(group(rest)?)),
             HELD => Self::Held(group(rest)?),
             GROUP_EPOCH => Self::GroupEpoch(group(rest)?),
             CLAIM => Self::Claim(name(rest)?),

@@ -175,7 +175,7 @@ impl Sessions {
         own.map_or(bounds, |bytes_max| Bounds {
             bytes_max: *bytes_max,
             may_discard: true,
-            overflow: None,
+            arrival: None,
             ..bounds
         })
     }

@@ -4,9 +4,9 @@
 mod channels;
 mod digest;
 mod disk;
+mod excess;
 mod footprint;
 mod identity;
-mod overflow;
 pub(super) mod presence;
 mod queues;
 pub(super) mod received;
@@ -50,7 +50,7 @@ use crate::replica::message::{shift, shifted};
 use crate::replica::outbox::{Outbox, OutboxEvent};
 use crate::replica::payloads::{DiskReader, PayloadStore};
 use crate::replica::presence::PresenceLog;
-use crate::replica::queues::{Group, Groups, NewEntries, Overflows, Queue, Queues, Waits};
+use crate::replica::queues::{Excesses, Group, Groups, NewEntries, Queue, Queues, Waits};
 use crate::replica::records::{DirtyRecords, Position, QueueOwner, ReadError};
 use crate::replica::retained::RetainedStore;
 use crate::replica::retained::cursor::{RetainedCursor, RetainedRange};
@@ -73,7 +73,7 @@ pub struct State {
     pub(super) groups: Groups,
     pub(super) waits: Waits,
     pub(super) queues: Queues,
-    pub(super) overflows: Overflows,
+    pub(super) excesses: Excesses,
     pub(crate) channels: ChannelTable,
     pub(super) access: AccessTable,
     pub(super) retained: RetainedStore,
@@ -152,7 +152,7 @@ impl State {
             groups: Groups::default(),
             waits: Waits::default(),
             queues: Queues::default(),
-            overflows: Overflows::default(),
+            excesses: Excesses::default(),
             channels: ChannelTable::default(),
             access: AccessTable::default(),
             retained: RetainedStore::default(),

@@ -55,7 +55,7 @@ impl State {
         };
         let bounds = self
             .sessions
-            .bounds_for(client, self.with_overflow(self.queues.bounds(), false));
+            .bounds_for(client, self.with_excess(self.queues.bounds(), false));
         let is_full = session.queue.is_full(&session.queue_head, bounds)
             && self.is_full_for(&QueueOwner::Session(session.client.clone()), 0, bounds);
         (!is_full).then_some(session.queue.entries.len())
@@ -66,7 +66,7 @@ impl State {
     pub fn group_growing_len(&self, group: &GroupId) -> Option<usize> {
         let bounds = self
             .groups
-            .bounds_for(group, self.with_overflow(self.queues.bounds(), false));
+            .bounds_for(group, self.with_excess(self.queues.bounds(), false));
         let len = self
             .groups
             .get(group)
@@ -130,7 +130,7 @@ impl State {
         let session = self.sessions.get(client).filter(|_| self.queues.rejects());
         let bounds = self
             .sessions
-            .bounds_for(client, self.with_overflow(self.queues.bounds(), false));
+            .bounds_for(client, self.with_excess(self.queues.bounds(), false));
         let discards =
             |session: &StoredSession| bounds.may_discard && session.queue_head.discard_oldest;
         session.is_some_and(|session| {
@@ -143,7 +143,7 @@ impl State {
     pub fn group_would_reject(&self, group: &GroupId, message: &Message) -> bool {
         let bounds = self
             .groups
-            .bounds_for(group, self.with_overflow(self.queues.bounds(), false));
+            .bounds_for(group, self.with_excess(self.queues.bounds(), false));
         self.queues.rejects()
             && self.is_full_for(
                 &QueueOwner::Group(group.clone()),

@@ -73,7 +73,7 @@ impl State {
                 .chain(rules)
                 .chain(self.session_records())
                 .chain(self.group_records())
-                .chain(self.overflows.records())
+                .chain(self.excesses.records())
                 .chain(retained)
                 .chain(claims)
                 .chain(outbox)
@@ -247,8 +247,8 @@ impl State {
                 self.sessions.due_wills.checks_all = true;
             }
             RecordKey::Rules => self.rules = decode(key, value)?,
-            RecordKey::ExcessMax => self.overflows.max = Some(decode(key, value)?),
-            RecordKey::Overflow(owner) => self.overflows.load(owner, decode(key, value)?),
+            RecordKey::ExcessMax => self.excesses.max = Some(decode(key, value)?),
+            RecordKey::Excess(owner) => self.excesses.load(owner, decode(key, value)?),
             RecordKey::Session(client) => {
                 let (lifetime, value) = Lifetime::split(key, value)?;
                 let (session, layout, stamp) = decode_session(key, value)?;
@@ -541,8 +541,8 @@ impl State {
             RecordKey::DueWill(id) => self.sessions.due_wills.get(*id).map(encode),
             RecordKey::ChecksAllWills => self.sessions.due_wills.checks_all.then(|| encode(&())),
             RecordKey::Rules => self.rules.stored().map(encode),
-            RecordKey::ExcessMax => self.overflows.max.as_ref().map(encode),
-            RecordKey::Overflow(owner) => self.overflows.get(owner).as_ref().map(encode),
+            RecordKey::ExcessMax => self.excesses.max.as_ref().map(encode),
+            RecordKey::Excess(owner) => self.excesses.get(owner).as_ref().map(encode),
             RecordKey::Session(client) => {
                 self.sessions.table.stored(client).and_then(Stored::encode)
             }

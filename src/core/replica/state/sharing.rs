@@ -155,7 +155,7 @@ impl State {
                 | RecordKey::DueWill(_)
                 | RecordKey::ChecksAllWills
                 | RecordKey::ExcessMax
-                | RecordKey::Overflow(_)
+                | RecordKey::Excess(_)
                 | RecordKey::Limits
                 | RecordKey::Channel(_)
                 | RecordKey::Access(_)

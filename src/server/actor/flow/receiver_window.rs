@@ -350,7 +350,7 @@ impl ReceiverWindows {
         }
     }
 
-    /// Queues a publisher for its turn at one of the `full` receivers. Each of those uses its grace
+    /// Queues a publisher for its turn at one of the `full` receivers. Each of those uses its wait allowance
     /// while one of the `others` has room.
     pub(crate) fn wait(
         &self,

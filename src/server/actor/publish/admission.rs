@@ -9,9 +9,9 @@ use std::sync::Arc;
 use bytestring::ByteString;
 
 use super::backpressure::{self, Offer};
+use super::early_drops::EarlyDrops;
 use super::is_stored_for;
 use super::memory::{self, Owner};
-use super::overflowing::Overflowing;
 use super::retained_limits::{self, Capacity};
 use crate::actor::context::ServerContext;
 use crate::actor::context::state::Reserved;
@@ -58,7 +58,7 @@ pub(crate) struct Reservations<'a> {
     pub(super) disk: Option<Charge>,
     /// Without it, the message is not retained.
     pub(super) retained: Option<Reserved>,
-    pub(super) overflowing: Overflowing,
+    pub(super) early_drops: EarlyDrops,
 }
 
 impl<'a> Reservations<'a> {
@@ -68,7 +68,7 @@ impl<'a> Reservations<'a> {
             outcome,
             disk: None,
             retained: None,
-            overflowing: Overflowing::default(),
+            early_drops: EarlyDrops::default(),
         }
     }
 
@@ -151,26 +151,26 @@ pub(crate) fn admit<'a>(
         Ok(permit) => permit,
         Err(wait) => return Admission::Wait(wait),
     };
-    let mut overflowing = match request
+    let mut early_drops = match request
         .offer
         .map(|offer| backpressure::check(offer, message, matches, request.exchange.is_some()))
     {
         Some(Err(wait)) => return Admission::Wait(wait),
-        Some(Ok(overflowing)) => overflowing,
-        None => Overflowing::default(),
+        Some(Ok(early_drops)) => early_drops,
+        None => EarlyDrops::default(),
     };
     if request.exchange.is_none() {
-        overflowing.add_full_offline(node, cluster, message, matches);
+        early_drops.add_full_offline(node, cluster, message, matches);
     }
     let reserved = if broadcast.as_ref().is_some_and(|permit| permit.is_overrun) {
         node.metrics.memory.refusals_total.inc();
         Err(Refusal::QueueMemory)
     } else {
-        reserve(node, cluster, message, matches, request, &overflowing)
+        reserve(node, cluster, message, matches, request, &early_drops)
     };
     let mut admission = match reserved {
         Ok(reservations) => Admission::Accept(Reservations {
-            overflowing,
+            early_drops,
             ..reservations
         }),
         Err(_) if is_resend(node, cluster, request) => {
@@ -179,7 +179,7 @@ pub(crate) fn admit<'a>(
         Err(limit) => match storage_to_omit(limit, message, request) {
             Some(Storage::Retention) => {
                 raise_not_retained(node, message, limit);
-                accept_without_retention(node, cluster, message, matches, request, overflowing)
+                accept_without_retention(node, cluster, message, matches, request, early_drops)
             }
             Some(Storage::Queues) => accept_without_queues(node, cluster, message, matches, limit),
             None => refuse(node, message, matches, request, limit),
@@ -229,16 +229,16 @@ fn accept_without_retention<'a>(
     message: &Arc<Message>,
     matches: &Matches,
     request: Request<'_>,
-    overflowing: Overflowing,
+    early_drops: EarlyDrops,
 ) -> Admission<'a> {
     let message = &Arc::new(Message {
         retain: false,
         ..Message::clone(message)
     });
-    match reserve(node, cluster, message, matches, request, &overflowing) {
+    match reserve(node, cluster, message, matches, request, &early_drops) {
         Ok(reserved) => Admission::Accept(Reservations {
             outcome: Outcome::AcceptWithout(Storage::Retention),
-            overflowing,
+            early_drops,
             ..reserved
         }),
         Err(limit) if storage_to_omit(limit, message, request) == Some(Storage::Queues) => {
@@ -320,16 +320,16 @@ fn reserve<'a>(
     message: &Message,
     matches: &Matches,
     request: Request<'_>,
-    overflowing: &Overflowing,
+    early_drops: &EarlyDrops,
 ) -> Result<Reservations<'a>, Refusal> {
     let sessions = (0..)
         .zip(&matches.clients)
-        .filter(|(index, found)| is_stored_for(message, found) && !overflowing.has(*index))
+        .filter(|(index, found)| is_stored_for(message, found) && !early_drops.has(*index))
         .map(|(_, found)| &found.route);
     let groups = (matches.clients.len()..)
         .zip(&matches.groups)
         .filter(|(index, found)| {
-            message.qos.min(found.qos) != QoS::AtMostOnce && !overflowing.has(*index)
+            message.qos.min(found.qos) != QoS::AtMostOnce && !early_drops.has(*index)
         })
         .map(|(_, found)| &found.group);
     let queues = (sessions.clone().count() + groups.clone().count()) as u64;

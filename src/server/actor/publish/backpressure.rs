@@ -18,8 +18,8 @@ use crate::config::Backpressure;
 use crate::mqtt::{Message, QoS};
 use crate::routing::Matches;
 
+use super::early_drops::{EarlyDrops, has_report_subscriber};
 use super::monitor;
-use super::overflowing::{Overflowing, has_report_subscriber};
 use super::probe::{self, Watched};
 
 /// How long the number of live nodes is cached.
@@ -47,12 +47,12 @@ pub(super) fn check(
     message: &Message,
     matches: &Matches,
     via_outbox: bool,
-) -> Result<Overflowing, Wait> {
+) -> Result<EarlyDrops, Wait> {
     let node = offer.node;
     let resources = node.resources();
     let mode = resources.backpressure;
     if message.qos == QoS::AtMostOnce || mode == Backpressure::Off {
-        return Ok(Overflowing::default());
+        return Ok(EarlyDrops::default());
     }
     let windows = &node.limits.windows;
     let window = windows.window();
@@ -71,7 +71,7 @@ pub(super) fn check(
         && has_room(Usage(only.route.routed()), unit)
     {
         Usage(only.route.routed()).add(unit, via_outbox);
-        return Ok(Overflowing::default());
+        return Ok(EarlyDrops::default());
     }
     let stored = unit.max(fraction(bytes, resources.queue_max_bytes));
     let in_memory = unit.max(fraction(
@@ -107,11 +107,11 @@ pub(super) fn check(
     let without_room = receivers
         .clone()
         .filter(|(_, usage, weight)| !has_room(*usage, *weight));
-    let overflowing = wait_or_drop(offer, message, matches, via_outbox, mode, without_room)?;
+    let early_drops = wait_or_drop(offer, message, matches, via_outbox, mode, without_room)?;
     receivers
-        .filter(|(index, ..)| !overflowing.has(*index))
+        .filter(|(index, ..)| !early_drops.has(*index))
         .for_each(|(_, usage, weight)| usage.add(weight, via_outbox));
-    Ok(overflowing)
+    Ok(early_drops)
 }
 
 /// Asks the monitor of each receiver whose window is full whether the message waits, passes or is
@@ -123,7 +123,7 @@ fn wait_or_drop<'a>(
     via_outbox: bool,
     mode: Backpressure,
     without_room: impl Iterator<Item = (usize, Usage<'a>, u32)>,
-) -> Result<Overflowing, Wait> {
+) -> Result<EarlyDrops, Wait> {
     let node = offer.node;
     let windows = &node.limits.windows;
     let needs_shard = LazyCell::new(|| has_report_subscriber(node, message));
@@ -137,7 +137,7 @@ fn wait_or_drop<'a>(
     let mut full = Vec::new();
     let mut slow = None;
     let mut lagging = 0;
-    let mut overflowing = Overflowing::default();
+    let mut early_drops = EarlyDrops::default();
     let is_shared = matches.clients.len() + matches.groups.len() > 1;
     // Check all of them, so that their queues are read in parallel.
     without_room.for_each(|(index, usage, weight)| {
@@ -161,7 +161,7 @@ fn wait_or_drop<'a>(
             Verdict::Ignore => lagging += 1,
             Verdict::Drop => {
                 lagging += 1;
-                overflowing.push(index, offer.now_ms);
+                early_drops.push(index, offer.now_ms);
             }
         }
     });
@@ -182,10 +182,10 @@ fn wait_or_drop<'a>(
         };
         return Err(windows.wait(usage, full.iter().map(|usage| usage.key()), &others));
     }
-    Ok(overflowing)
+    Ok(early_drops)
 }
 
-/// Makes `full` use its grace while a message waits behind an earlier one for it.
+/// Makes `full` use its wait allowance while a message waits behind an earlier one for it.
 pub(crate) fn delay(node: &ServerContext, full: ReceiverKey, matches: &Matches) -> Delayed {
     if node.resources().backpressure != Backpressure::Auto {
         return Delayed::new();

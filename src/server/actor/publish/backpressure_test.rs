@@ -31,7 +31,7 @@ fn qos_1() -> Arc<Message> {
 }
 
 /// Releases a receiver, with a queue that a flood has filled.
-fn overflow(node: &ServerContext, matches: &Matches, index: usize) {
+fn drop_early(node: &ServerContext, matches: &Matches, index: usize) {
     let windows = &node.limits.windows;
     let (receiver, _) = Watched::at(node, matches, index).unwrap();
     let usage = receiver.usage();
@@ -80,7 +80,7 @@ fn an_early_drop_for_a_client_is_counted_without_an_allocation() {
             groups: Vec::new(),
             any: true,
         };
-        overflow(node, &matches, 1);
+        drop_early(node, &matches, 1);
         let offer = Offer {
             node,
             has_turn: false,
@@ -103,7 +103,7 @@ fn an_early_drop_for_a_client_is_counted_without_an_allocation() {
 }
 
 #[test]
-fn only_overflowing_receivers_are_left_out_and_their_windows_stay_unused() {
+fn only_receivers_with_early_drops_are_left_out_and_their_windows_stay_unused() {
     let local = local_with(&ResourceSettings::default(), |_| {});
     let node = local.node();
     let message = qos_1();
@@ -135,17 +135,17 @@ fn only_overflowing_receivers_are_left_out_and_their_windows_stay_unused() {
     };
     [1, 3, 6]
         .into_iter()
-        .for_each(|index| overflow(node, &matches, index));
+        .for_each(|index| drop_early(node, &matches, index));
     let offer = Offer {
         node,
         has_turn: false,
         behind: &[],
         now_ms: 0,
     };
-    let overflowing = check(offer, &message, &matches, false).unwrap();
+    let early_drops = check(offer, &message, &matches, false).unwrap();
     assert_eq!(
         (0..7)
-            .filter(|index| overflowing.has(*index))
+            .filter(|index| early_drops.has(*index))
             .collect::<Vec<_>>(),
         [1, 3, 6]
     );
@@ -155,7 +155,7 @@ fn only_overflowing_receivers_are_left_out_and_their_windows_stay_unused() {
     assert_eq!(used, [0, 0, 1, 0, 0, 1, 0]);
 
     // Peer 1 gets the message for its other client, and reports the drop itself.
-    overflowing.report(node, &message, &matches, &[1, 2]);
+    early_drops.report(node, &message, &matches, &[1, 2]);
     assert_eq!(node.metrics.vitals.backpressure_early_drops_total.get(), 2);
 
     let via_outbox = check(offer, &message, &matches, true).unwrap();
@@ -163,7 +163,7 @@ fn only_overflowing_receivers_are_left_out_and_their_windows_stay_unused() {
 }
 
 #[test]
-fn a_message_has_a_single_client_only_if_all_other_receivers_overflow() {
+fn a_message_has_a_single_client_only_if_it_is_dropped_early_for_all_others() {
     let group = GroupMatch {
         group: GroupId {
             share: "g".into(),
@@ -184,11 +184,11 @@ fn a_message_has_a_single_client_only_if_all_other_receivers_overflow() {
         (&[0, 3], None),
         (&[], None),
     ] {
-        let mut overflowing = Overflowing::default();
+        let mut early_drops = EarlyDrops::default();
         left_out
             .iter()
-            .for_each(|index| overflowing.push(*index, 0));
-        let only = overflowing.only_client(&matches).map(std::ptr::from_ref);
+            .for_each(|index| early_drops.push(*index, 0));
+        let only = early_drops.only_client(&matches).map(std::ptr::from_ref);
         assert_eq!(
             only,
             expected.map(|index: usize| std::ptr::from_ref(&matches.clients[index])),

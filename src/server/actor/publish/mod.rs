@@ -12,11 +12,11 @@
 
 pub(crate) mod admission;
 pub(crate) mod backpressure;
+mod early_drops;
 pub(crate) mod forward;
 mod memory;
 mod monitor;
 pub mod outbox_consumer;
-mod overflowing;
 pub(crate) mod probe;
 mod readable;
 mod releases;
@@ -128,7 +128,7 @@ pub(crate) fn post_directly(
     matches: &Matches,
     reserved: &Reservations<'_>,
 ) -> bool {
-    if let Some(only) = reserved.overflowing.only_client(matches)
+    if let Some(only) = reserved.early_drops.only_client(matches)
         && reserved.retained.is_none()
         && !topic_name::is_reserved(&message.topic)
         && let Some(connection) =
@@ -140,8 +140,8 @@ pub(crate) fn post_directly(
             message: Arc::clone(message),
             targets,
         });
-        if !reserved.overflowing.is_empty() {
-            reserved.overflowing.report(node, message, matches, &[]);
+        if !reserved.early_drops.is_empty() {
+            reserved.early_drops.report(node, message, matches, &[]);
         }
         return true;
     }

@@ -45,7 +45,7 @@ pub(super) async fn run(node: Arc<ServerContext>, receiver: Watched, wanted: Arc
             wall_ms: clock::wall_ms(),
             owner: receiver.state(),
             is_replicated: receiver.shard(&node).is_some(),
-            last_entry_ms: if report.last.is_overflowing {
+            last_entry_ms: if report.last.drops_early {
                 probe::last_entry_ms(&node, &receiver)
             } else {
                 0

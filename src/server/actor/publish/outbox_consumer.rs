@@ -535,7 +535,7 @@ impl OutboxConsumer {
                 None => command.retain.push(Arc::clone(&message)),
             }
         }
-        self.drop_excess(&message, &mut targets, now_ms);
+        self.drop_beyond_command_size(&message, &mut targets, now_ms);
         if is_in_namespace(&message.topic, Namespace::Dropped) {
             self.refuse(cluster, &message, &mut targets, capacities, refused, now_ms);
         }
@@ -657,7 +657,12 @@ impl OutboxConsumer {
 
     /// Drops the message for targets that do not fit into one command, which would block the outbox
     /// forever.
-    fn drop_excess(&self, message: &Arc<Message>, targets: &mut Vec<Target>, now_ms: u64) {
+    fn drop_beyond_command_size(
+        &self,
+        message: &Arc<Message>,
+        targets: &mut Vec<Target>,
+        now_ms: u64,
+    ) {
         let mut bytes = 0;
         let fits = |target: &&Target| {
             bytes += target_bytes(target);

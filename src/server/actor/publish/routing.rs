@@ -45,7 +45,7 @@ impl<'a> Routing<'a> {
             cluster,
             disk: charge,
             retained,
-            overflowing,
+            early_drops,
             ..
         } = reserved;
         let mut routing = Self {
@@ -60,17 +60,17 @@ impl<'a> Routing<'a> {
         let plan = &mut routing.plan;
         let clients = (0..)
             .zip(&matches.clients)
-            .filter(|(index, _)| !overflowing.has(*index));
+            .filter(|(index, _)| !early_drops.has(*index));
         let clients = clients
             .filter(|(_, found)| plan.add_client(node, message, found))
             .count();
         let groups = (matches.clients.len()..)
             .zip(&matches.groups)
-            .filter(|(index, _)| !overflowing.has(*index));
+            .filter(|(index, _)| !early_drops.has(*index));
         let groups = groups
             .filter(|(_, found)| plan.add_group(node, message, found))
             .count();
-        overflowing.report(node, message, matches, &plan.nodes);
+        early_drops.report(node, message, matches, &plan.nodes);
         if topic_name::is_reserved(&message.topic) {
             node.renderer.enqueued(message, clients + groups);
         }

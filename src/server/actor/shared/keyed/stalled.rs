@@ -179,7 +179,7 @@ impl SharedSubscription {
             let is_done = fits(self.dispatcher.size_of_keys(keys), limits)
                 || self.keep_keys(*member, keys)
                 || self.node.resources().reject_when_full
-                || self.drop_excess(keys, stall.first_new, limits);
+                || self.shorten_backlog(keys, stall.first_new, limits);
             let stalls = self.keyed.as_mut().filter(|_| is_done);
             if let Some(stall) = stalls.and_then(|keyed| keyed.stalls.members.get_mut(member)) {
                 stall.first_new = stall.first_new.max(self.dispatcher.offered() + 1);
@@ -223,7 +223,7 @@ impl SharedSubscription {
 
     /// Drops the oldest or the newest entries of a backlog until it fits, or until it is no larger
     /// than it was before `first_new`. Returns false if it must be tried again.
-    fn drop_excess(
+    fn shorten_backlog(
         &mut self,
         keys: &BTreeSet<u64>,
         first_new: u64,

@@ -2,7 +2,7 @@
 
 use crate::replica::command::{Command, ConnectCommand, Extension, RoutingOptions, Target};
 use crate::replica::ids::ConnectionRef;
-use crate::replica::queues::{Held, Overflow, QueueStep};
+use crate::replica::queues::{Excess, Held, QueueStep};
 use crate::replica::records::{QueueOwner, RecordKey, encode};
 use crate::replica::testing::{
     Bench, Disk, connect, disconnect, group, message, outbox_of, to_session,
@@ -64,7 +64,7 @@ fn send(bench: &mut Bench, owner: &QueueOwner, count: usize, is_burst: bool) -> 
         });
     }
     let reloaded = bench.reloaded();
-    assert_eq!(reloaded.overflows, bench.state.overflows);
+    assert_eq!(reloaded.excesses, bench.state.excesses);
     bench.state = reloaded;
     bench.state.queue_of(owner).unwrap().entries.len()
 }
@@ -128,7 +128,7 @@ fn a_queue_grows_while_its_subscriber_acknowledges_within_the_grace_period() {
         bench.pass(1_000);
         assert_eq!(send(&mut bench, &owner, 20, false), 39);
         finish(&mut bench, &owner, 39);
-        assert_eq!(bench.state.overflows, Default::default());
+        assert_eq!(bench.state.excesses, Default::default());
     }
 }
 
@@ -243,26 +243,26 @@ fn each_change_is_written() {
 
 #[test]
 fn the_encodings_never_change() {
-    let excess = Held {
+    let held = Held {
         entries: 4,
         bytes: 5,
     };
-    let overflow = Overflow {
+    let excess = Excess {
         active_ms: 1,
         exempt: 2,
         is_catching_up: true,
         base_bytes: 3,
         burst_seq: 6,
-        excess,
+        held,
     };
-    assert_eq!(encode(&overflow), [1, 1, 2, 1, 3, 4, 5, 6]);
+    assert_eq!(encode(&excess), [1, 1, 2, 1, 3, 4, 5, 6]);
     assert_eq!(encode(&with_grace(30).state.rules), [1, 9, 30]);
     assert_eq!(
         [RecordKey::Rules.encode(), RecordKey::ExcessMax.encode()],
         [[5], [6]]
     );
     assert_eq!(
-        owners().map(|owner| RecordKey::Overflow(owner).encode()),
+        owners().map(|owner| RecordKey::Excess(owner).encode()),
         [&b"\x1ba"[..], b"\x2b\0\0\0\x01gt"]
     );
     for (extension, bytes) in [
@@ -273,7 +273,7 @@ fn the_encodings_never_change() {
             },
             &[1, 11, 9, 30][..],
         ),
-        (Extension::SetExcessMax(excess), &[1, 13, 4, 5]),
+        (Extension::SetExcessMax(held), &[1, 13, 4, 5]),
         (
             Extension::DropExcess {
                 owner: session("a"),

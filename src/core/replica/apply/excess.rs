@@ -2,20 +2,20 @@
 
 use super::removal::one_step;
 use super::scope::Scope;
-use crate::replica::queues::{Bounds, Overflow, Pushed, QueueEntry, QueueStep};
+use crate::replica::queues::{Bounds, Excess, Pushed, QueueEntry, QueueStep};
 use crate::replica::records::QueueOwner;
 use crate::replica::state::{State, queue_mut};
 use crate::signal::DropReason;
 
 impl State {
-    /// Like `Queues::push`, for a queue of which `Bounds::may_overflow` holds.
-    pub(super) fn push_overflowing(
+    /// Like `Queues::push`, for a queue of which `Bounds::may_exceed` holds.
+    pub(super) fn push_beyond_limit(
         &mut self,
         owner: &QueueOwner,
         entry: QueueEntry,
         bounds: Bounds,
     ) -> Pushed {
-        let plan = self.plan_overflow(owner, entry.size_bytes(), bounds);
+        let plan = self.plan_excess(owner, entry.size_bytes(), bounds);
         let queue = match owner {
             QueueOwner::Session(client) => self
                 .sessions
@@ -26,14 +26,14 @@ impl State {
                 .get_mut(group)
                 .map(|it| (&mut it.queue, &mut it.queue_head)),
         };
-        let Some((queue, (bounds, overflow))) = queue.zip(plan) else {
+        let Some((queue, (bounds, excess))) = queue.zip(plan) else {
             return Pushed::Refused;
         };
         let pushed = self
             .queues
             .push(queue, entry, bounds, || owner.clone(), &mut self.due);
         if pushed != Pushed::Refused {
-            self.store_overflow(owner, overflow);
+            self.store_excess(owner, excess);
         }
         pushed
     }
@@ -45,43 +45,43 @@ impl State {
         owner: &QueueOwner,
         steps: &[(u64, QueueStep)],
     ) {
-        let Some(mut overflow) = self.overflows.get(owner) else {
+        let Some(mut excess) = self.excesses.get(owner) else {
             return;
         };
         for (_, step) in steps {
             if matches!(step, QueueStep::Received | QueueStep::Completed) {
-                overflow.active_ms = scope.now_ms;
+                excess.active_ms = scope.now_ms;
             }
             if *step != QueueStep::Received {
-                overflow.exempt = overflow.exempt.saturating_sub(1);
+                excess.exempt = excess.exempt.saturating_sub(1);
             }
         }
-        self.store_overflow(owner, overflow);
+        self.store_excess(owner, excess);
     }
 
     /// Updates a queue's state after entries were removed without a delivery.
-    pub(super) fn recount_overflow(&mut self, owner: &QueueOwner) {
-        if let Some(overflow) = self.overflows.get(owner) {
-            self.store_overflow(owner, overflow);
+    pub(super) fn recount_excess(&mut self, owner: &QueueOwner) {
+        if let Some(excess) = self.excesses.get(owner) {
+            self.store_excess(owner, excess);
         }
     }
 
-    fn store_overflow(&mut self, owner: &QueueOwner, overflow: Overflow) {
+    fn store_excess(&mut self, owner: &QueueOwner, excess: Excess) {
         let next = self
             .queue_and_head(owner)
-            .and_then(|(queue, head)| overflow.recounted(queue, head));
-        self.overflows.set(owner, next, &mut self.dirty);
+            .and_then(|(queue, head)| excess.recounted(queue, head));
+        self.excesses.set(owner, next, &mut self.dirty);
     }
 
     /// Drops the messages that the queue's strategy would have dropped at its limit.
     pub(super) fn drop_excess(&mut self, scope: &mut Scope, owner: &QueueOwner) {
-        self.recount_overflow(owner);
-        let Some(((queue, head), overflow)) =
-            self.queue_and_head(owner).zip(self.overflows.get(owner))
+        self.recount_excess(owner);
+        let Some(((queue, head), excess)) =
+            self.queue_and_head(owner).zip(self.excesses.get(owner))
         else {
             return;
         };
-        let excess = overflow.excess.entries as usize;
+        let excess = excess.held.entries as usize;
         let slots = (queue.entries.iter().enumerate())
             .filter(|(index, slot)| queue.may_discard(*index) && !slot.is_retained_origin())
             .map(|(_, slot)| slot);

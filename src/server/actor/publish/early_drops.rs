@@ -30,13 +30,13 @@ const EXPIRY_MARGIN_MS: u64 = 10_000;
 const SIGNALS_MAX: usize = 256;
 
 #[derive(Default)]
-pub(super) struct Overflowing {
+pub(super) struct EarlyDrops {
     /// Ascending indexes among the message's clients and then its groups.
     receivers: SmallVec<[usize; 2]>,
     at_ms: u64,
 }
 
-impl Overflowing {
+impl EarlyDrops {
     pub(super) fn push(&mut self, index: usize, at_ms: u64) {
         self.receivers.push(index);
         self.at_ms = at_ms;

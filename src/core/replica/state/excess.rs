@@ -4,7 +4,7 @@ use bytestring::ByteString;
 
 use super::State;
 use crate::replica::command::{Command, Extension};
-use crate::replica::queues::{Arrival, Bounds, Held, Overflow, Queue, QueueHead, Slot};
+use crate::replica::queues::{Arrival, Bounds, Excess, Held, Queue, QueueHead, Slot};
 use crate::replica::records::QueueOwner;
 use crate::replica::since;
 
@@ -27,62 +27,60 @@ impl State {
     }
 
     /// The bounds for a routed message.
-    pub(crate) fn with_overflow(&self, bounds: Bounds, is_burst: bool) -> Bounds {
+    pub(crate) fn with_excess(&self, bounds: Bounds, is_burst: bool) -> Bounds {
         let arrival = if is_burst {
             Arrival::Burst
         } else {
             Arrival::Published
         };
         Bounds {
-            overflow: self.rules.has(since::QUEUE_EXCESS).then_some(arrival),
+            arrival: self.rules.has(since::QUEUE_EXCESS).then_some(arrival),
             ..bounds
         }
     }
 
     /// The bounds for a message of `bytes`, and the state of the queue if it takes that message.
-    pub(crate) fn plan_overflow(
+    pub(crate) fn plan_excess(
         &self,
         owner: &QueueOwner,
         bytes: usize,
         mut bounds: Bounds,
-    ) -> Option<(Bounds, Overflow)> {
-        let arrival = bounds.overflow?;
+    ) -> Option<(Bounds, Excess)> {
+        let arrival = bounds.arrival?;
         let (queue, head) = self.queue_and_head(owner)?;
-        let mut overflow = self.overflows.get(owner).unwrap_or(Overflow {
+        let mut excess = self.excesses.get(owner).unwrap_or(Excess {
             active_ms: self.head.last_at_ms,
-            ..Overflow::default()
+            ..Excess::default()
         });
-        if overflow.excess.entries == 0 {
-            overflow.base_bytes = queue.bytes();
+        if excess.held.entries == 0 {
+            excess.base_bytes = queue.bytes();
         }
-        let wanted = overflow.excess.plus(Held {
+        let wanted = excess.held.plus(Held {
             entries: 1,
             bytes: bytes as u64,
         });
-        if !wanted.fits(self.overflows.share(overflow.excess)) {
-            return Some((bounds, overflow));
+        if !wanted.fits(self.excesses.share(excess.held)) {
+            return Some((bounds, excess));
         }
-        let (idle_ms, is_offline) = self.idle_ms(owner, &overflow);
-        bounds.extra_entries = bounds
-            .extra_entries
-            .saturating_add(overflow.exempt as usize);
-        bounds.kept_seq = overflow.burst_seq;
+        let (idle_ms, is_offline) = self.idle_ms(owner, &excess);
+        bounds.extra_entries = bounds.extra_entries.saturating_add(excess.exempt as usize);
+        bounds.kept_seq = excess.burst_seq;
         let follows_burst = queue
             .entries
             .back()
-            .is_some_and(|last| last.seq() <= overflow.burst_seq);
+            .is_some_and(|last| last.seq() <= excess.burst_seq);
         if arrival == Arrival::Burst && !is_offline && idle_ms < BURST_IDLE_MAX_MS {
-            overflow.exempt = overflow.exempt.saturating_add(1);
-            overflow.burst_seq = head.next_seq;
+            excess.exempt = excess.exempt.saturating_add(1);
+            excess.burst_seq = head.next_seq;
             bounds.extra_entries = usize::MAX;
         } else if idle_ms < self.grace_ms() && queue.is_full(head, bounds) {
-            overflow.is_catching_up = true;
+            excess.is_catching_up = true;
             bounds.extra_entries = usize::MAX;
         } else if follows_burst && head.discard_oldest && bounds.may_discard {
             // The newest message has a place, although no entry can be discarded for it.
             bounds.extra_entries = usize::MAX;
         }
-        Some((bounds, overflow))
+        Some((bounds, excess))
     }
 
     fn grace_ms(&self) -> u64 {
@@ -92,7 +90,7 @@ impl State {
     /// The time since the subscriber was last active, and whether it is known to be offline. The
     /// members of a shared subscription belong to other shards, so only their acknowledgements
     /// count.
-    fn idle_ms(&self, owner: &QueueOwner, overflow: &Overflow) -> (u64, bool) {
+    fn idle_ms(&self, owner: &QueueOwner, excess: &Excess) -> (u64, bool) {
         let stored = match owner {
             QueueOwner::Session(client) => self.sessions.table.stored(client),
             QueueOwner::Group(_) => None,
@@ -102,14 +100,14 @@ impl State {
         let active_ms = if is_offline {
             changed_ms
         } else {
-            changed_ms.max(overflow.active_ms)
+            changed_ms.max(excess.active_ms)
         };
         (self.head.last_at_ms.saturating_sub(active_ms), is_offline)
     }
 
     /// Whether a queue has no room for a published message of `bytes`.
     pub(super) fn is_full_for(&self, owner: &QueueOwner, bytes: usize, bounds: Bounds) -> bool {
-        let plan = self.plan_overflow(owner, bytes, bounds);
+        let plan = self.plan_excess(owner, bytes, bounds);
         let bounds = plan.map_or(bounds, |(bounds, _)| bounds);
         self.queue_and_head(owner)
             .is_some_and(|(queue, head)| queue.is_full_for(head, bytes, bounds))
@@ -121,7 +119,7 @@ impl State {
         let owner = QueueOwner::Session(client.clone());
         let last = self.queue_of(&owner).and_then(|queue| queue.entries.back());
         let bytes = usize::try_from(last.map_or(0, Slot::bytes)).unwrap_or(usize::MAX);
-        let bounds = self.with_overflow(self.queues.bounds(), false);
+        let bounds = self.with_excess(self.queues.bounds(), false);
         self.is_full_for(&owner, bytes, self.sessions.bounds_for(client, bounds))
     }
 
@@ -149,38 +147,37 @@ impl State {
     /// Whether a queue takes a published message beyond its limit in messages.
     #[doc(hidden)]
     pub fn may_exceed_limit(&self, owner: &QueueOwner) -> bool {
-        let mut bounds = self.with_overflow(Bounds::NONE, false);
+        let mut bounds = self.with_excess(Bounds::NONE, false);
         if let QueueOwner::Session(client) = owner {
             bounds = self.sessions.bounds_for(client, bounds);
         }
-        self.plan_overflow(owner, 0, bounds)
-            .is_some_and(|(_, overflow)| {
-                let has_room =
-                    overflow.excess.entries < self.overflows.share(overflow.excess).entries;
-                has_room && self.idle_ms(owner, &overflow).0 < self.grace_ms()
+        self.plan_excess(owner, 0, bounds)
+            .is_some_and(|(_, excess)| {
+                let has_room = excess.held.entries < self.excesses.share(excess.held).entries;
+                has_room && self.idle_ms(owner, &excess).0 < self.grace_ms()
             })
     }
 
     /// The number of a queue's entries that do not count towards its limit, because of a burst.
     #[doc(hidden)]
     pub fn exempt_entries(&self, owner: &QueueOwner) -> u32 {
-        self.overflows.get(owner).map_or(0, |it| it.exempt)
+        self.excesses.get(owner).map_or(0, |it| it.exempt)
     }
 
     /// The excess of a queue that is using the grace period, and the most that it may have.
     #[doc(hidden)]
     pub fn catching_up(&self, owner: &QueueOwner) -> Option<(Held, Held)> {
-        let overflow = self
-            .overflows
+        let excess = self
+            .excesses
             .get(owner)
             .filter(|it| it.is_catching_up && self.idle_ms(owner, it).0 < self.grace_ms())?;
-        Some((overflow.excess, self.overflows.share(overflow.excess)))
+        Some((excess.held, self.excesses.share(excess.held)))
     }
 
     /// What the shard's queues hold beyond their limits in messages.
     #[doc(hidden)]
     pub fn excess(&self) -> Held {
-        self.overflows.total()
+        self.excesses.total()
     }
 
     /// The command that lets the excess grow until it equals the `free` space. `None` if the stored
@@ -192,7 +189,7 @@ impl State {
             let difference = wanted.minus(max).plus(max.minus(wanted));
             difference.fits(wanted.half().half())
         };
-        (!self.overflows.max.is_some_and(is_near)).then(|| Extension::SetExcessMax(wanted).into())
+        (!self.excesses.max.is_some_and(is_near)).then(|| Extension::SetExcessMax(wanted).into())
     }
 
     /// The command that makes room for other messages, if the excess has more than twice the free
@@ -204,16 +201,16 @@ impl State {
             return None;
         }
         let (owner, _) = self
-            .overflows
+            .excesses
             .iter()
-            .filter(|(owner, overflow)| {
+            .filter(|(owner, excess)| {
                 let may_drop =
                     |queue: &Queue| queue.may_discard(queue.entries.len().saturating_sub(1));
-                overflow.excess.entries > 0 && self.queue_of(owner).is_some_and(may_drop)
+                excess.held.entries > 0 && self.queue_of(owner).is_some_and(may_drop)
             })
-            .max_by_key(|(owner, overflow)| {
-                let is_abandoned = self.idle_ms(owner, overflow).0 >= self.grace_ms();
-                (is_abandoned, overflow.excess.bytes)
+            .max_by_key(|(owner, excess)| {
+                let is_abandoned = self.idle_ms(owner, excess).0 >= self.grace_ms();
+                (is_abandoned, excess.held.bytes)
             })?;
         let drop = Extension::DropExcess {
             owner: owner.clone(),

@@ -1,23 +1,23 @@
 //! Limits the time for which one receiver delays the others.
 
 /// How long a full receiver may delay messages for which another receiver has room.
-const GRACE_MS: u64 = 2_000;
-/// The grace is renewed once the queue has been half empty for this long. A receiver that
+const ALLOWANCE_MS: u64 = 2_000;
+/// The allowance is renewed once the queue has been half empty for this long. A receiver that
 /// acknowledges in batches would otherwise get a new one with each batch.
 const RENEW_MS: u64 = 500;
 /// A renewal is followed by this many times the renewed time without another, which bounds the
 /// share of time for which a receiver delays the others.
 const RENEW_FACTOR: u64 = 15;
-/// A receiver that empties half of its queue within this time uses none of its grace, so that fast
+/// A receiver that empties half of its queue within this time uses none of its allowance, so that fast
 /// receivers of a flood do not use up each other's.
 const REFUND_MAX_MS: u64 = 100;
 /// Publishers wait for a released receiver again once it has shared no message for this long.
 const ALONE_MS: u64 = 10_000;
 
-/// The time for which a full receiver has delayed other receivers. Once its grace is used up, it is
+/// The time for which a full receiver has delayed other receivers. Once its allowance is used up, it is
 /// *released*: no publisher waits for it.
 #[derive(Debug, Default)]
-pub(super) struct Grace {
+pub(super) struct WaitAllowance {
     used_ms: u64,
     /// `None` while the queue is full.
     half_empty_ms: Option<u64>,
@@ -26,12 +26,12 @@ pub(super) struct Grace {
     renewable_in_ms: u64,
 }
 
-impl Grace {
-    /// The grace of a receiver that connects with a queue at its limit. A whole one would let it
+impl WaitAllowance {
+    /// The allowance of a receiver that connects with a queue at its limit. A whole one would let it
     /// delay the others at each reconnect.
-    pub(super) fn after_overflow() -> Self {
+    pub(super) fn for_full_queue() -> Self {
         Self {
-            used_ms: GRACE_MS - REFUND_MAX_MS,
+            used_ms: ALLOWANCE_MS - REFUND_MAX_MS,
             ..Self::default()
         }
     }
@@ -52,7 +52,7 @@ impl Grace {
     /// Follows another node's release, unless the queue has emptied since.
     pub(super) fn release(&mut self, for_ms: u64) {
         if self.half_empty_ms.is_none() {
-            self.used_ms = GRACE_MS;
+            self.used_ms = ALLOWANCE_MS;
             self.release_ms = self.release_ms.max(for_ms);
         }
     }
@@ -74,7 +74,7 @@ impl Grace {
         self.half_empty_ms = None;
         if delays_others {
             self.used_ms += elapsed_ms;
-            self.release_ms = if self.used_ms >= GRACE_MS {
+            self.release_ms = if self.used_ms >= ALLOWANCE_MS {
                 ALONE_MS
             } else {
                 0
@@ -93,7 +93,7 @@ impl Grace {
         self.half_empty_ms = Some(self.half_empty_ms.map_or(0, |ms| ms + elapsed_ms));
         self.advance(elapsed_ms);
         if self.half_empty_ms >= Some(RENEW_MS) && self.renewable_in_ms == 0 {
-            self.renewable_in_ms = self.used_ms.min(GRACE_MS) * RENEW_FACTOR;
+            self.renewable_in_ms = self.used_ms.min(ALLOWANCE_MS) * RENEW_FACTOR;
             self.used_ms = 0;
             self.release_ms = 0;
         }
@@ -105,34 +105,34 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_grace_counts_only_while_others_are_delayed_and_returns_at_half_empty() {
-        let mut grace = Grace::default();
-        grace.on_full(60_000, false);
-        grace.on_full(1_900, true);
-        assert!(!grace.is_released());
-        grace.on_full(100, true);
+    fn the_allowance_counts_only_while_others_are_delayed_and_returns_at_half_empty() {
+        let mut allowance = WaitAllowance::default();
+        allowance.on_full(60_000, false);
+        allowance.on_full(1_900, true);
+        assert!(!allowance.is_released());
+        allowance.on_full(100, true);
         for _ in 0..5 {
-            grace.on_half_empty(100, 1000);
-            assert!(grace.is_released());
+            allowance.on_half_empty(100, 1000);
+            assert!(allowance.is_released());
         }
-        grace.on_half_empty(100, 1000);
-        assert!(!grace.is_released());
-        grace.on_half_empty(30_000, 1000);
-        assert!(grace.is_unused());
+        allowance.on_half_empty(100, 1000);
+        assert!(!allowance.is_released());
+        allowance.on_half_empty(30_000, 1000);
+        assert!(allowance.is_unused());
     }
 
     #[test]
-    fn batches_do_not_renew_the_grace_and_a_fast_receiver_keeps_it() {
+    fn batches_do_not_renew_the_allowance_and_a_fast_receiver_keeps_it() {
         for (full_ms, queue_len_max, is_released) in
             [(500, 1000, true), (80, 1000, false), (80, 20, true)]
         {
-            let mut grace = Grace::default();
+            let mut allowance = WaitAllowance::default();
             for _ in 0..100 {
-                grace.on_full(full_ms, true);
-                grace.on_half_empty(5, queue_len_max);
+                allowance.on_full(full_ms, true);
+                allowance.on_half_empty(5, queue_len_max);
             }
             assert_eq!(
-                grace.is_released(),
+                allowance.is_released(),
                 is_released,
                 "{full_ms} ms, {queue_len_max} messages"
             );
@@ -140,31 +140,31 @@ mod tests {
     }
 
     #[test]
-    fn a_receiver_that_is_left_alone_is_waited_for_again_without_a_new_grace() {
-        let mut grace = Grace::after_overflow();
-        grace.on_full(100, true);
+    fn a_receiver_that_is_left_alone_is_waited_for_again_without_a_new_allowance() {
+        let mut allowance = WaitAllowance::for_full_queue();
+        allowance.on_full(100, true);
         for _ in 0..3 {
-            grace.on_shared_message();
-            grace.on_full(9_000, false);
-            assert!(grace.is_released());
+            allowance.on_shared_message();
+            allowance.on_full(9_000, false);
+            assert!(allowance.is_released());
         }
-        grace.on_full(1_000, false);
-        assert!(!grace.is_released());
-        grace.on_full(1, true);
-        assert!(grace.is_released());
+        allowance.on_full(1_000, false);
+        assert!(!allowance.is_released());
+        allowance.on_full(1, true);
+        assert!(allowance.is_released());
     }
 
     #[test]
     fn a_receiver_that_fills_and_empties_in_turn_delays_others_for_less_than_a_tenth_of_the_time() {
-        let mut grace = Grace::default();
+        let mut allowance = WaitAllowance::default();
         let mut delayed = 0;
         for step in 0..3_000 {
-            grace.on_shared_message();
+            allowance.on_shared_message();
             if step % 20 < 10 {
-                grace.on_half_empty(100, 1000);
+                allowance.on_half_empty(100, 1000);
             } else {
-                delayed += u32::from(!grace.is_released());
-                grace.on_full(100, !grace.is_released());
+                delayed += u32::from(!allowance.is_released());
+                allowance.on_full(100, !allowance.is_released());
             }
         }
         assert!((20..300).contains(&delayed), "{delayed} of 3,000");

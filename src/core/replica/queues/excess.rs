@@ -15,7 +15,7 @@ use crate::replica::records::{DirtyRecords, QueueOwner, Record, RecordKey, encod
 
 /// The state of one such queue. The order of the fields is part of the data format.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Overflow {
+pub(crate) struct Excess {
     /// When this state began, or the subscriber last acknowledged a message, in shard time.
     pub active_ms: u64,
     /// The number of entries that do not count towards the limit. Each message of a burst adds one,
@@ -25,19 +25,19 @@ pub(crate) struct Overflow {
     pub is_catching_up: bool,
     /// The size of the queue when it passed its limit.
     pub base_bytes: u64,
-    pub excess: Held,
+    pub held: Held,
     /// The last entry of a burst. `discard-oldest` spares the entries up to it.
     pub burst_seq: u64,
 }
 
-impl Overflow {
+impl Excess {
     /// The state after the queue has changed, or `None` if it needs none any more.
     pub(crate) fn recounted(mut self, queue: &Queue, head: &QueueHead) -> Option<Self> {
         let entries = u32::try_from(queue.counted()).unwrap_or(u32::MAX);
         if entries <= head.limit {
             self.base_bytes = queue.bytes();
         }
-        self.excess = Held {
+        self.held = Held {
             entries: entries.saturating_sub(head.limit),
             bytes: queue.bytes().saturating_sub(self.base_bytes),
         };
@@ -57,9 +57,9 @@ fn is_short(queue: &Queue, head: &QueueHead) -> bool {
 }
 
 impl Bounds {
-    /// Whether a push depends on the queue's `Overflow`, or changes it.
-    pub(crate) fn may_overflow(self, queue: &Queue, head: &QueueHead) -> bool {
-        match self.overflow {
+    /// Whether a push depends on the queue's `Excess`, or changes it.
+    pub(crate) fn may_exceed(self, queue: &Queue, head: &QueueHead) -> bool {
+        match self.arrival {
             Some(Arrival::Published) => queue.counted() >= head.limit as usize,
             Some(Arrival::Burst) => !is_short(queue, head),
             None => false,
@@ -69,20 +69,20 @@ impl Bounds {
 
 /// All such queues of a shard.
 #[derive(Debug, Default, PartialEq)]
-pub(crate) struct Overflows {
+pub(crate) struct Excesses {
     /// See `Extension::SetExcessMax`.
     pub max: Option<Held>,
-    by_owner: BTreeMap<QueueOwner, Overflow>,
+    by_owner: BTreeMap<QueueOwner, Excess>,
     /// The sum of the excess.
     total: Held,
 }
 
-impl Overflows {
-    pub(crate) fn get(&self, owner: &QueueOwner) -> Option<Overflow> {
+impl Excesses {
+    pub(crate) fn get(&self, owner: &QueueOwner) -> Option<Excess> {
         self.by_owner.get(owner).copied()
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (&QueueOwner, &Overflow)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&QueueOwner, &Excess)> {
         self.by_owner.iter()
     }
 
@@ -104,7 +104,7 @@ impl Overflows {
     pub(crate) fn set(
         &mut self,
         owner: &QueueOwner,
-        next: Option<Overflow>,
+        next: Option<Excess>,
         dirty: &mut DirtyRecords,
     ) {
         let before = match next {
@@ -114,9 +114,9 @@ impl Overflows {
         if before == next {
             return;
         }
-        let excess = |overflow: Option<Overflow>| overflow.unwrap_or_default().excess;
-        self.total = self.total.minus(excess(before)).plus(excess(next));
-        let key = RecordKey::Overflow(owner.clone());
+        let held = |excess: Option<Excess>| excess.unwrap_or_default().held;
+        self.total = self.total.minus(held(before)).plus(held(next));
+        let key = RecordKey::Excess(owner.clone());
         match (before, next) {
             (None, _) => dirty.created(key),
             (_, None) => dirty.gone(key),
@@ -124,21 +124,18 @@ impl Overflows {
         }
     }
 
-    pub(crate) fn load(&mut self, owner: QueueOwner, overflow: Overflow) {
-        self.total = self.total.plus(overflow.excess);
-        self.by_owner.insert(owner, overflow);
+    pub(crate) fn load(&mut self, owner: QueueOwner, excess: Excess) {
+        self.total = self.total.plus(excess.held);
+        self.by_owner.insert(owner, excess);
     }
 
     pub(crate) fn records(&self) -> impl Iterator<Item = Record> + '_ {
         let max = self
             .max
             .map(|max| (RecordKey::ExcessMax.encode(), encode(&max)));
-        let queues = self.iter().map(|(owner, overflow)| {
-            (
-                RecordKey::Overflow(owner.clone()).encode(),
-                encode(overflow),
-            )
-        });
+        let queues = self
+            .iter()
+            .map(|(owner, excess)| (RecordKey::Excess(owner.clone()).encode(), encode(excess)));
         max.into_iter().chain(queues)
     }
 }

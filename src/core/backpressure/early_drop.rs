@@ -50,14 +50,14 @@ pub(super) struct Occupancy {
 
 /// The state for one receiver that no publisher waits for.
 #[derive(Debug, Default)]
-pub(super) struct Overflow {
+pub(super) struct EarlyDrop {
     /// The last reading, if a flood overflowed the queue then, and how many more messages are sent.
     last: Option<(Occupancy, u32)>,
     /// How long the messages so far count as a flood.
     flood_ms: u64,
 }
 
-impl Overflow {
+impl EarlyDrop {
     pub(super) fn is_active(&self) -> bool {
         self.last.is_some()
     }
@@ -113,17 +113,15 @@ mod tests {
         }
     }
 
-    fn after(messages: u32, limit: u32) -> Overflow {
-        let mut overflow = Overflow::default();
-        assert_eq!(sent(&mut overflow, OWNER, 1_000), FLOOD);
-        overflow.record(Some(reading(messages, limit)), 20);
-        overflow
+    fn after(messages: u32, limit: u32) -> EarlyDrop {
+        let mut state = EarlyDrop::default();
+        assert_eq!(sent(&mut state, OWNER, 1_000), FLOOD);
+        state.record(Some(reading(messages, limit)), 20);
+        state
     }
 
-    fn sent(overflow: &mut Overflow, owner: RouteState, now_ms: u64) -> usize {
-        (0..FLOOD)
-            .filter(|_| !overflow.drops(owner, now_ms))
-            .count()
+    fn sent(state: &mut EarlyDrop, owner: RouteState, now_ms: u64) -> usize {
+        (0..FLOOD).filter(|_| !state.drops(owner, now_ms)).count()
     }
 
     #[test]
@@ -145,7 +143,7 @@ mod tests {
 
     #[test]
     fn a_full_queue_is_refilled_with_its_free_places_once_a_sixteenth_is_free() {
-        let mut overflow = after(1_000, 1_000);
+        let mut state = after(1_000, 1_000);
         for (messages, expected) in [
             (999, 0),
             (939, 0),
@@ -154,37 +152,37 @@ mod tests {
             (500, 500),
             (999, 0),
         ] {
-            overflow.record(Some(reading(messages, 1_000)), 20);
+            state.record(Some(reading(messages, 1_000)), 20);
             assert_eq!(
-                (sent(&mut overflow, OWNER, 1_000), overflow.is_active()),
+                (sent(&mut state, OWNER, 1_000), state.is_active()),
                 (expected, true),
                 "{messages}"
             );
         }
-        overflow.record(Some(reading(499, 1_000)), 20);
-        assert!(!overflow.is_active());
+        state.record(Some(reading(499, 1_000)), 20);
+        assert!(!state.is_active());
     }
 
     #[test]
     fn a_queue_that_fills_slowly_reaches_its_limit() {
-        let mut overflow = after(940, 1_000);
+        let mut state = after(940, 1_000);
         for messages in (945..=1_000).step_by(5) {
-            assert!((0..5).all(|_| !overflow.drops(OWNER, 1_000)), "{messages}");
-            overflow.record(Some(reading(messages, 1_000)), 20);
+            assert!((0..5).all(|_| !state.drops(OWNER, 1_000)), "{messages}");
+            state.record(Some(reading(messages, 1_000)), 20);
         }
-        assert!(overflow.drops(OWNER, 1_000));
+        assert!(state.drops(OWNER, 1_000));
     }
 
     #[test]
     fn a_reading_ends_with_time_with_the_connection_and_with_the_next_reading() {
-        let mut overflow = after(1_000, 1_000);
+        let mut state = after(1_000, 1_000);
         assert_eq!(
-            [999, 1_099, 1_100].map(|now_ms| sent(&mut overflow, OWNER, now_ms)),
+            [999, 1_099, 1_100].map(|now_ms| sent(&mut state, OWNER, now_ms)),
             [FLOOD, 0, FLOOD]
         );
         assert_eq!(
             sent(
-                &mut overflow,
+                &mut state,
                 RouteState {
                     connection: Some((1, 1, 2)),
                     ..OWNER
@@ -193,8 +191,8 @@ mod tests {
             ),
             FLOOD
         );
-        overflow.record(None, 20);
-        assert_eq!(sent(&mut overflow, OWNER, 1_000), FLOOD);
+        state.record(None, 20);
+        assert_eq!(sent(&mut state, OWNER, 1_000), FLOOD);
     }
 
     #[test]
@@ -218,11 +216,11 @@ mod tests {
             (3, 0, 0),
             (FLOOD, 20, 25),
         ] {
-            let mut overflow = Overflow::default();
-            assert!((0..messages).all(|_| !overflow.drops(OWNER, 0)));
+            let mut state = EarlyDrop::default();
+            assert!((0..messages).all(|_| !state.drops(OWNER, 0)));
             let stays_active = |_: &u32| {
-                overflow.record(Some(reading(1_000, 1_000)), elapsed_ms);
-                overflow.is_active()
+                state.record(Some(reading(1_000, 1_000)), elapsed_ms);
+                state.is_active()
             };
             assert_eq!(
                 (0..100).take_while(stays_active).count(),
