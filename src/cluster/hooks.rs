@@ -69,9 +69,9 @@ pub trait Hooks: Send + Sync + 'static {
     fn grace_period_s(&self) -> Option<u32> {
         None
     }
-    /// The space that stored queues can still take, if it is known.
+    /// `None` until it is known.
     #[doc(hidden)]
-    fn free_space(&self) -> Option<crate::replica::session::Held> {
+    fn excess_room(&self) -> Option<ExcessRoom> {
         None
     }
     /// Follows `applied`, with the index of the last entry that caused the events.
@@ -86,4 +86,14 @@ pub trait Hooks: Send + Sync + 'static {
     /// long. All connections must close. A new incarnation is already in force, unless the disk is
     /// slow to store it: then this is called again once it is.
     fn incarnation_lost(&self);
+}
+
+/// The cluster's room for queues beyond their limits in messages.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ExcessRoom {
+    /// Other data needs the room of the queues whose grace period has ended.
+    pub is_needed: bool,
+    /// What is lacking for new excess.
+    pub shortage: Option<troupemq_core::signal::shortage::Shortage>,
 }

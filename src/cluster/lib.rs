@@ -54,6 +54,8 @@ pub use env::{clock, random};
 pub use env::{simulated, socket as transport_socket};
 pub use error::{ClusterError, SubmitError};
 pub use handle::Cluster;
+#[doc(hidden)]
+pub use hooks::ExcessRoom;
 pub use hooks::Hooks;
 pub use membership::leave::LeaveError;
 pub use membership::removal::RemoveError;

@@ -1,6 +1,6 @@
 //! `troupemq_disk_*` metrics of the data volume and the disk reserve.
 
-use prometheus::{IntCounter, IntGauge, Registry};
+use prometheus::{IntCounter, IntGauge, IntGaugeVec, Opts, Registry};
 
 use super::native_metrics::{added, counter};
 
@@ -15,6 +15,8 @@ pub struct DiskMetrics {
     pub low: IntGauge,
     pub full: IntGauge,
     pub refused_messages_total: IntCounter,
+    #[doc(hidden)]
+    pub grace_room_bytes: IntGaugeVec,
 }
 
 impl DiskMetrics {
@@ -32,6 +34,16 @@ impl DiskMetrics {
             available_bytes: gauge(
                 "available_bytes",
                 "Free space above the reserve and the working space of compaction.",
+            )?,
+            grace_room_bytes: added(
+                registry,
+                IntGaugeVec::new(
+                    Opts::new(
+                        "troupemq_grace_room_bytes",
+                        "What the queues in their grace period can still take, on the fullest node.",
+                    ),
+                    &["resource"],
+                )?,
             )?,
             low: gauge("low", "1 if little space is available for stored messages.")?,
             full: gauge(

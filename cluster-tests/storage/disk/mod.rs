@@ -6,6 +6,7 @@ pub mod cluster_failures;
 mod every_file;
 mod faults;
 mod flush_time;
+mod grace_period;
 mod headroom;
 mod idle;
 mod last_copy;

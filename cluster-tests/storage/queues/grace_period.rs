@@ -1,15 +1,23 @@
-//! A stored queue is limited in bytes only while its subscriber is away or catches up.
+//! During the grace period, a queue takes messages while the cluster has room, and none that it
+//! took is removed. Afterwards, its excess stays only until the room is needed.
 
-use troupemq_mqtt::{QoS, ReasonCode};
+use std::cell::Cell;
+use std::time::{Duration, Instant};
+
+use troupemq_mqtt::QoS::AtLeastOnce;
+use troupemq_mqtt::ReasonCode;
 
 use crate::cluster::upgrade::unpack;
-use crate::harness::client::{Client, Options};
+use crate::harness::client::{Client, Options, user_property};
 use crate::harness::config::Config;
 use crate::harness::hashes::shard_of;
 use crate::harness::node::Node;
 use crate::harness::records;
 use crate::harness::{SOON, wait};
 use crate::mqtt::flow::{DROPPED, acknowledged, burst, expect, queues, subscriber};
+
+const ROOM: &str = "troupemq_grace_room_bytes{resource=\"stored-max-bytes\"}";
+const ONE_MIB: &str = "<resources><stored-max-bytes>1MiB</stored-max-bytes></resources>";
 
 fn short_queues(grace_s: u32) -> Config {
     queues(&format!(
@@ -63,33 +71,193 @@ async fn an_abandoned_session_stops_growing_and_the_warning_names_the_setting() 
     .await;
 }
 
+/// Leaves a session that subscribes to `topic`.
+async fn leave(node: &Node, id: &str, topic: &str) {
+    let options = Options::v5(id).persistent();
+    let client = subscriber(node.mqtt(), &options, topic).await;
+    client.disconnect().await;
+}
+
+/// Publishes numbers with 4 kB each. A refused message is sent again.
+async fn send_large(publisher: &mut Client, topic: &str, count: usize) {
+    for number in 0..count {
+        let payload = format!("{number:4000}");
+        wait::until_async("the message is accepted", SOON, async || {
+            let code = publisher.publish(topic, payload.as_bytes(), AtLeastOnce);
+            (code.await == ReasonCode::Success).then_some(())
+        })
+        .await;
+    }
+}
+
+async fn next_reason(reports: &mut Client) -> String {
+    let report = reports.message().await;
+    user_property(&report, "hmq-drop-reason")
+        .unwrap()
+        .to_owned()
+}
+
 #[tokio::test]
-async fn the_excess_gives_way_to_other_messages() {
+async fn abandoned_sessions_give_way_to_a_subscriber_in_its_grace_period() {
     let node = Node::ready(Config {
-        more: "<resources><stored-max-bytes>1MiB</stored-max-bytes></resources>".to_owned(),
-        ..short_queues(300)
+        more: ONE_MIB.to_owned(),
+        ..short_queues(10)
+    });
+    let mut publisher = Client::connect(node.mqtt(), &Options::v5("publisher")).await;
+    leave(&node, "old", "old").await;
+    send_large(&mut publisher, "old", 150).await;
+    // Its period ends last.
+    leave(&node, "probe", "probe").await;
+    wait::until_async("the grace periods end", 2 * SOON, async || {
+        publisher.publish("probe", b"", AtLeastOnce).await;
+        tokio::time::sleep(Duration::from_millis(200)).await;
+        (node.metric(DROPPED) > 0.0).then_some(())
+    })
+    .await;
+    assert!(node.metric(ROOM) < 400_000.0, "the excess stays for now");
+
+    let mut reports = subscriber(node.mqtt(), &Options::v5("reports"), "$dropped/old").await;
+    leave(&node, "backend", "readings").await;
+    send_large(&mut publisher, "readings", 150).await;
+    for (id, count) in [("backend", 150), ("old", 20)] {
+        let mut client = Client::connect(node.mqtt(), &Options::v5(id).persistent()).await;
+        expect(&mut client, 0..count).await;
+    }
+    for _ in 20..150 {
+        assert_eq!(next_reason(&mut reports).await, "Grace Period Ended");
+    }
+}
+
+#[tokio::test]
+async fn expired_excess_gives_way_to_new_sessions() {
+    let node = Node::ready(Config {
+        more: "<resources><memory-mark>256KiB</memory-mark></resources>".to_owned(),
+        ..short_queues(3)
+    });
+    for number in 0..10 {
+        leave(&node, &format!("old-{number}"), "all").await;
+    }
+    let mut publisher = burst(node.mqtt(), "all", 800).await;
+    acknowledged(&mut publisher).await;
+    wait::until(
+        "messages are dropped, and the memory has room",
+        SOON,
+        || (node.metric(DROPPED) > 0.0 && node.metric("troupemq_memory_full") == 0.0).then_some(()),
+    );
+    wait::until_async("a new session is admitted", SOON, async || {
+        let options = Options::v5("new").persistent();
+        Client::try_connect(node.mqtt(), &options).await.ok()
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_lack_of_room_stops_new_excess_before_it_refuses_messages() {
+    let node = Node::ready(Config {
+        more: ONE_MIB.to_owned(),
+        ..queues(
+            "<max-queue-size>20</max-queue-size><grace-period>300</grace-period>\
+             <strategy>discard-oldest</strategy>",
+        )
     });
     for id in ["backlog", "other"] {
-        subscriber(node.mqtt(), &Options::v5(id).persistent(), id)
-            .await
-            .disconnect()
-            .await;
+        leave(&node, id, id).await;
     }
-    acknowledged(&mut burst(node.mqtt(), "backlog", 1_000).await).await;
-    assert_eq!(node.metric(DROPPED), 0.0);
-
+    let mut reports = subscriber(node.mqtt(), &Options::v5("reports"), "$dropped/#").await;
     let mut publisher = Client::connect(node.mqtt(), &Options::v5("publisher")).await;
-    for number in 0..20 {
-        let code = publisher
-            .publish("other", &vec![number; 50_000], QoS::AtLeastOnce)
-            .await;
-        assert_eq!(code, ReasonCode::Success, "{number}");
-    }
-    wait::until("the total is within its limit again", SOON, || {
-        (node.metric(DROPPED) > 750.0).then_some(())
+    // The room ends 64 KiB before the limit.
+    send_large(&mut publisher, "backlog", 200).await;
+    wait::until_async("the queue stops growing", 2 * SOON, async || {
+        let bytes = if node.metric(ROOM) > 0.0 { 8_000 } else { 0 };
+        let payload = vec![0; bytes];
+        let code = publisher.publish("backlog", &payload, AtLeastOnce).await;
+        assert_eq!(code, ReasonCode::Success);
+        tokio::time::sleep(Duration::from_millis(300)).await;
+        (node.metric(DROPPED) > 0.0).then_some(())
+    })
+    .await;
+    let reason = next_reason(&mut reports).await;
+    assert_eq!(reason, "Stored Bytes Limit Reached");
+    wait::until("the warning names the setting", SOON, || {
+        let log = node.stderr();
+        log.contains("raise resources/stored-max-bytes")
+            .then_some(())
     });
-    let mut backlog = Client::connect(node.mqtt(), &Options::v5("backlog").persistent()).await;
-    expect(&mut backlog, 0..20).await;
+
+    acknowledged(&mut burst(node.mqtt(), "other", 20).await).await;
+    for (id, count) in [("backlog", 200), ("other", 20)] {
+        let mut client = Client::connect(node.mqtt(), &Options::v5(id).persistent()).await;
+        expect(&mut client, 0..count).await;
+    }
+}
+
+#[tokio::test]
+async fn a_subscriber_that_keeps_falling_behind_uses_its_period_up() {
+    let node = Node::ready(queues(
+        "<max-queue-size>20</max-queue-size><grace-period>2</grace-period>\
+         <backpressure>off</backpressure>",
+    ));
+    let options = Options::v5("slow").persistent().receive_maximum(1);
+    let mut slow = subscriber(node.mqtt(), &options, "t").await;
+    wait::until_async("its queue drops messages", SOON, async || {
+        acknowledged(&mut burst(node.mqtt(), "t", 10).await).await;
+        slow.message().await;
+        (node.metric(DROPPED) > 0.0).then_some(())
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_lone_slow_worker_loses_nothing_after_its_period() {
+    let node = Node::ready(short_queues(4));
+    let options = Options::v5("worker").persistent().receive_maximum(1);
+    let mut worker = subscriber(node.mqtt(), &options, "t").await;
+    // The worker has not begun yet, so no publisher waits for it.
+    let mut publisher = burst(node.mqtt(), "t", 100).await;
+    acknowledged(&mut publisher).await;
+    let began = Instant::now();
+    let sent = Cell::new(None);
+    let send = async {
+        let mut count = 100;
+        while began.elapsed() < Duration::from_secs(6) {
+            let payload = count.to_string();
+            publisher
+                .publish("t", payload.as_bytes(), AtLeastOnce)
+                .await;
+            count += 1;
+        }
+        sent.set(Some(count));
+        publisher.publish("t", b"end", AtLeastOnce).await;
+    };
+    let work = async {
+        let mut next = 0;
+        loop {
+            let text = worker.text().await;
+            if text == "end" {
+                return next;
+            }
+            assert_eq!(text, next.to_string());
+            next += 1;
+            if sent.get().is_none() {
+                tokio::time::sleep(Duration::from_millis(40)).await;
+            }
+        }
+    };
+    let ((), received) = tokio::join!(send, work);
+    assert_eq!(Some(received), sent.get());
+}
+
+#[tokio::test]
+async fn no_publisher_waits_for_a_hung_subscriber() {
+    let node = Node::ready(short_queues(300));
+    let options = Options::v5("hung").persistent();
+    let mut hung = subscriber(node.mqtt(), &options, "#").await;
+    let mut member = subscriber(node.mqtt(), &Options::v5("member"), "$share/g/t").await;
+    acknowledged(&mut burst(node.mqtt(), "t", 300).await).await;
+    assert!(!node.stderr().contains("holding publishers back"));
+    for client in [&mut hung, &mut member] {
+        expect(client, 0..300).await;
+    }
 }
 
 #[tokio::test]

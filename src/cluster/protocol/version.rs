@@ -4,7 +4,7 @@ use crate::replica::since;
 
 /// The range of supported protocol versions. `since` lists the features of each.
 pub const VERSION_MIN: u16 = since::BASELINE;
-pub const VERSION_MAX: u16 = 9;
+pub const VERSION_MAX: u16 = 10;
 
 /// How long all members must run the new release before the cluster version is raised.
 const RAISE_AFTER_MS: u64 = 60_000;

@@ -68,7 +68,6 @@ pub struct Shard {
     leads: AtomicBool,
     /// Copies of the state's byte counts, which are read without its lock.
     stored_bytes: AtomicU64,
-    excess_bytes: AtomicU64,
     outbox_bytes: AtomicUsize,
     footprint: Mutex<Footprint>,
     retained: RetainedTotals,
@@ -138,7 +137,6 @@ impl Shard {
             id,
             node,
             stored_bytes: state.stored_bytes().into(),
-            excess_bytes: state.excess().bytes.into(),
             outbox_bytes: state.outbox_bytes().into(),
             footprint: Mutex::new(state.footprint()),
             retained: RetainedTotals::of(&state),
@@ -206,12 +204,6 @@ impl Shard {
         self.stored_bytes.load(Ordering::Relaxed)
     }
 
-    /// See `State::excess`.
-    #[doc(hidden)]
-    pub fn excess_bytes(&self) -> u64 {
-        self.excess_bytes.load(Ordering::Relaxed)
-    }
-
     /// See `State::footprint`.
     #[doc(hidden)]
     pub fn footprint(&self) -> Footprint {
@@ -265,8 +257,6 @@ impl Shard {
     fn copy_byte_counts(&self, state: &State) {
         self.stored_bytes
             .store(state.stored_bytes(), Ordering::Relaxed);
-        self.excess_bytes
-            .store(state.excess().bytes, Ordering::Relaxed);
         self.outbox_bytes
             .store(state.outbox_bytes(), Ordering::Relaxed);
         *self.footprint.lock() = state.footprint();

@@ -3,6 +3,7 @@
 //! takes snapshots by log size.
 
 pub(super) mod clock_sync;
+mod excess;
 mod outage;
 pub mod peer_time;
 
@@ -11,7 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use futures_util::future::{join_all, join3};
+use futures_util::future::{join_all, join3, try_join_all};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -51,7 +52,7 @@ struct InFlight {
     limits: bool,
     member_wait: bool,
     rules: bool,
-    excess_max: bool,
+    shortage: bool,
     restart_waits: bool,
     dead: HashSet<(NodeId, Incarnation)>,
 }
@@ -96,7 +97,7 @@ async fn tick(node: Arc<ClusterState>) {
             restart_waits(&node, shard, in_flight);
             outage.tick(&node, shard);
             if shard.leads() {
-                set_excess_max(&node, shard, in_flight);
+                excess::set_shortage(&node, shard, in_flight);
                 expire(&node, shard, in_flight, outage);
                 end_dead(&node, shard, in_flight);
                 if trim || shard.outbox_bytes() >= TRIM_BYTES {
@@ -116,9 +117,10 @@ fn expire(
     in_flight: &Arc<Mutex<InFlight>>,
     outage: &Outage,
 ) {
-    let Some(first) = due(node, shard, outage, true).or_else(|| excess_to_drop(node, shard)) else {
+    let mut next = next_removals(node, shard, outage, true);
+    if next.is_empty() {
         return;
-    };
+    }
     if std::mem::replace(&mut in_flight.lock().expire, true) {
         return;
     }
@@ -128,21 +130,30 @@ fn expire(
     let outage = outage.clone();
     // Continue without waiting for the next tick, because many messages may expire at once.
     tokio::spawn(async move {
-        let mut next = Some(first);
-        while let Some(command) = next {
-            let Some(group) = node.group_of(shard.id) else {
+        while let Some(group) = node.group_of(shard.id).filter(|_| !next.is_empty()) {
+            let submit = |command| shard.submitter.submit(command, &group.view(), None);
+            let Ok(submitted) = next.into_iter().map(submit).collect::<Result<Vec<_>, _>>() else {
                 break;
             };
-            let Ok(submitted) = shard.submitter.submit(command, &group.view(), None) else {
-                break;
-            };
-            if submitted.await.is_err() || !shard.leads() {
+            if try_join_all(submitted).await.is_err() || !shard.leads() {
                 break;
             }
-            next = due(&node, &shard, &outage, false).or_else(|| excess_to_drop(&node, &shard));
+            next = next_removals(&node, &shard, &outage, false);
         }
         in_flight.lock().expire = false;
     });
+}
+
+/// The next batch of what is due, and of the excess whose room is needed.
+fn next_removals(
+    node: &ClusterState,
+    shard: &Shard,
+    outage: &Outage,
+    is_first_of_tick: bool,
+) -> Vec<Command> {
+    let mut commands = Vec::from_iter(due(node, shard, outage, is_first_of_tick));
+    commands.extend(excess::drop_commands(node, shard, outage));
+    commands
 }
 
 /// The command for the next batch of what is due by the shard's clock.
@@ -228,32 +239,6 @@ fn configure(node: &Arc<ClusterState>, shard: &Arc<Shard>, in_flight: &Arc<Mutex
             in_flight.rules = false
         });
     }
-}
-
-/// Adapts the room for queues beyond their limits to the free space.
-fn set_excess_max(node: &Arc<ClusterState>, shard: &Arc<Shard>, in_flight: &Arc<Mutex<InFlight>>) {
-    let free = node
-        .hooks
-        .free_space()
-        .filter(|_| node.cluster_version() >= since::QUEUE_EXCESS);
-    if let Some(command) = free.and_then(|free| shard.state.read().excess_max_command(free))
-        && !std::mem::replace(&mut in_flight.lock().excess_max, true)
-    {
-        submit(node, shard, command, in_flight, |in_flight| {
-            in_flight.excess_max = false
-        });
-    }
-}
-
-/// The next command that frees space for other messages. Its reports are paced like those of expiry.
-fn excess_to_drop(node: &ClusterState, shard: &Shard) -> Option<Command> {
-    if shard.excess_bytes() == 0
-        || shard.outbox_bytes() >= shard.outbox_bytes_max() / EXPIRE_OUTBOX_FRACTION
-    {
-        return None;
-    }
-    let free = node.hooks.free_space()?;
-    shard.state.read().drop_excess_command(free.bytes)
 }
 
 /// Like `set_limits`, for the time that shared subscriptions wait for their members.

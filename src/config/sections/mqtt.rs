@@ -340,7 +340,7 @@ fn messaging_rules() -> Vec<Rule> {
         Rule::number(
             GRACE_PERIOD,
             0..=604_800,
-            "How long a subscriber may be away while its stored queue is [limited in bytes only](queues.md#the-grace-period). \
+            "How long a subscriber may be away while its stored queue [may exceed `max-queue-size`](queues.md#the-grace-period). \
              With 0, `max-queue-size` always applies. The built-in configuration has 300, and a cluster without this element gets a warning.",
         )
         .default(0)

@@ -44,11 +44,13 @@ mod early_drop;
 mod monitor;
 mod pace;
 mod reading;
+mod silence;
 mod wait_allowance;
 mod window;
 
 pub use monitor::{Decision, Demand, Monitor, Reason, State, Status, Verdict};
 pub use reading::{Failure, Next, Plan, Reading, Request, Sample};
+pub use silence::Silence;
 pub use window::{FULL, Window, fraction};
 
 #[cfg(test)]

@@ -69,6 +69,11 @@ impl Window {
         self.ceiling - self.size
     }
 
+    /// The smallest fill that keeps a monitor. Almost a whole window fits.
+    pub fn monitored(self) -> u32 {
+        self.relaxed() + 1
+    }
+
     pub(super) fn allowance(self, fill: u32) -> u32 {
         self.ceiling.saturating_sub(fill).min(self.size)
     }

@@ -27,6 +27,8 @@ pub const CHANNEL_GROUP_BYTES: u64 = 2048;
 pub(super) const EXPIRING_ENTRY_BYTES: u64 = 48;
 /// Added for a queue with such entries: the first node of its index, and its deadline.
 pub(super) const EXPIRING_QUEUE_BYTES: u64 = 192 + DEADLINE_BYTES;
+/// A queue beyond its limit, in two trees.
+pub(super) const EXCESS_BYTES: u64 = 448;
 /// A payload in the indexes of the payload store.
 pub(super) const PAYLOAD_BYTES: u64 = 288;
 /// A QoS 2 Packet Identifier that awaits PUBREL.

@@ -64,6 +64,8 @@ pub use records::{ReadError, StoredRecords, Unwritten, is_queue_entry};
 pub use sessions::CutOff;
 pub use state::State;
 #[doc(hidden)]
+pub use state::excess::Grace;
+#[doc(hidden)]
 pub use state::received::MessageLayout;
 
 #[doc(hidden)]

@@ -141,3 +141,5 @@ pub const DATA_HISTORY: u16 = 9;
 
 /// With a grace period, a shared subscription also waits for a member that sends DISCONNECT.
 pub(crate) const DISCONNECT_WAITS: u16 = 10;
+/// `Extension::SetShortage`, and grace periods that a subscriber can use up.
+pub const GRACE_PERIODS: u16 = 10;

@@ -28,8 +28,8 @@ use crate::internal_client::InternalClient;
 use crate::mqtt::{GroupId, Message};
 use crate::replica::{NodeId, OutboxEvent};
 use crate::signal::namespace::{Annotation, Namespace, is_in_namespace};
+use crate::signal::shortage::Shortage;
 use crate::signal::{DropReason, Dropped, Lifecycle, Receiver, Signal};
-use crate::telemetry::event_log::Event;
 use crate::telemetry::{EventLog, Metrics, RateLimited};
 
 #[doc(hidden)]
@@ -86,24 +86,15 @@ impl AddonRenderer {
 
     fn write(&self, signal: &Signal) {
         if let Signal::Dropped(dropped) = signal {
-            let topic = &*dropped.message.topic;
-            let qos = dropped.qos as u8;
-            self.events.record(&Event::Dropped {
-                receiver: &dropped.receiver,
-                topic,
-                qos,
-                reason: dropped.reason,
-            });
+            self.events.record_drop(dropped);
             self.warn(dropped);
         }
     }
 
-    fn warn(
-        &self,
-        Dropped {
+    fn warn(&self, dropped: &Dropped) {
+        let Dropped {
             receiver, reason, ..
-        }: &Dropped,
-    ) {
+        } = dropped;
         if *reason == DropReason::ClientMessageQueueFull
             && let Some(suppressed) = self.warnings.admit(Instant::now())
         {
@@ -116,12 +107,23 @@ impl AddonRenderer {
                 } => ("shared", name),
                 Receiver::Consumer(consumer) => ("consumer", consumer),
             };
+            let (cause, remedy) = match (Shortage::of(dropped), receiver) {
+                (Some(shortage), _) => (shortage.detail(), shortage.remedy()),
+                (None, Receiver::Consumer(_)) => (
+                    "its destination is too slow or cannot be reached",
+                    "Check the connector with `troupemq connector list`, or enlarge its queue.",
+                ),
+                (None, _) => (
+                    "its subscriber is too slow or has been away for too long",
+                    "Make it read faster, delete its session if it is abandoned, or raise max-queue-size. A grace-period helps a persistent session that returns.",
+                ),
+            };
             let receiver = name.chars().take(NAME_CHARS_MAX).collect::<String>();
             tracing::warn!(
                 kind,
                 ?receiver,
                 suppressed,
-                "a full queue is dropping messages; raise max-queue-size, or set a longer grace-period for subscribers that return"
+                "a full queue is dropping messages, because {cause}. {remedy}"
             );
         }
     }

@@ -8,7 +8,7 @@ use std::cell::RefCell;
 use std::fmt::Write;
 
 use crate::mqtt::ReasonCode;
-use crate::signal::{DropReason, Receiver};
+use crate::signal::{DropReason, Dropped, Receiver};
 use crate::utc::Utc;
 
 /// Longer fields are truncated.
@@ -147,19 +147,7 @@ pub(super) fn write(out: &mut String, now_ms: u64, is_secret: IsSecret, event: &
             topic,
             qos,
             reason,
-        } => {
-            let (kind, name) = receiver_name(receiver);
-            out.put(format_args!(
-                "Outgoing publish message was dropped. Receiving {kind}: "
-            ));
-            out.field(Some(name));
-            out.raw(", topic: ");
-            out.field(Some(topic));
-            out.put(format_args!(
-                ", qos: {qos}, reason: {}.",
-                drop_reason(*reason, receiver)
-            ));
-        }
+        } => out.dropped(receiver, topic, *qos, drop_reason(*reason, receiver)),
         Event::PacketDropped {
             client_id,
             packet,
@@ -265,6 +253,20 @@ pub(super) fn write_fields(
     out.raw("\n");
 }
 
+/// Appends the line for a drop whose cause `DropReason` has no variant for.
+pub(super) fn write_drop(
+    out: &mut String,
+    now_ms: u64,
+    is_secret: IsSecret,
+    dropped: &Dropped,
+    cause: &str,
+) {
+    let mut out = start(out, now_ms, is_secret);
+    let topic = &dropped.message.topic;
+    out.dropped(&dropped.receiver, topic, dropped.qos as u8, cause);
+    out.raw("\n");
+}
+
 /// Appends the line that stands for the drops that got none.
 pub(super) fn write_left_out(out: &mut String, now_ms: u64, count: u64) {
     start(out, now_ms, |_| false).put(format_args!(
@@ -295,6 +297,17 @@ struct Line<'a> {
 }
 
 impl Line<'_> {
+    fn dropped(&mut self, receiver: &Receiver, topic: &str, qos: u8, reason: &str) {
+        let (kind, name) = receiver_name(receiver);
+        self.put(format_args!(
+            "Outgoing publish message was dropped. Receiving {kind}: "
+        ));
+        self.field(Some(name));
+        self.raw(", topic: ");
+        self.field(Some(topic));
+        self.put(format_args!(", qos: {qos}, reason: {reason}."));
+    }
+
     fn put(&mut self, arguments: std::fmt::Arguments<'_>) {
         _ = self.text.write_fmt(arguments);
     }

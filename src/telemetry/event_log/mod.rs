@@ -19,7 +19,8 @@ use parking_lot::{Condvar, Mutex};
 use prometheus::IntCounter;
 
 use super::RateLimited;
-use crate::signal::DropReason;
+use crate::signal::shortage::Shortage;
+use crate::signal::{DropReason, Dropped};
 pub use files::Files;
 pub use line::{ClientInfo, Event, IsSecret};
 
@@ -137,14 +138,36 @@ impl EventLog {
 
     /// Queues an event for writing. Never waits for the disk.
     pub fn record(&self, event: &Event<'_>) {
+        self.push_within_limit(event, |out, now_ms, is_secret| {
+            line::write(out, now_ms, is_secret, event)
+        });
+    }
+
+    /// Like [`Self::record`], for a drop with its true cause.
+    #[doc(hidden)]
+    pub fn record_drop(&self, dropped: &Dropped) {
+        let event = Event::Dropped {
+            receiver: &dropped.receiver,
+            topic: &dropped.message.topic,
+            qos: dropped.qos as u8,
+            reason: dropped.reason,
+        };
+        match Shortage::of(dropped).map(Shortage::text) {
+            Some(cause) if cause != dropped.reason.text() => {
+                self.push_within_limit(&event, |out, now_ms, is_secret| {
+                    line::write_drop(out, now_ms, is_secret, dropped, cause)
+                });
+            }
+            _ => self.record(&event),
+        }
+    }
+
+    fn push_within_limit(&self, event: &Event<'_>, write: impl FnOnce(&mut String, u64, IsSecret)) {
         let Some(handle) = &self.0 else { return };
         let drops = &handle.shared.drops;
         let is_limited = is_for_slow_receiver(event);
         if !is_limited || drops.allows(Instant::now()) {
-            self.push(
-                is_limited && drops.has_suppressed(),
-                |out, now_ms, is_secret| line::write(out, now_ms, is_secret, event),
-            );
+            self.push(is_limited && drops.has_suppressed(), write);
         }
     }
 

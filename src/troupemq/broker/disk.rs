@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use crate::actor::ServerContext;
 use crate::actor::control::flush_times;
 use crate::actor::flow::disk_budget::Allowance;
+use crate::actor::flow::excess_room;
 use crate::actor::mailbox::clock;
 use crate::cluster::PeerMessage;
 use crate::cluster::blocking::blocking;
@@ -40,6 +41,7 @@ struct Last {
 
 impl DiskMonitor {
     pub(crate) fn new(node: Arc<ServerContext>, storage: Arc<Storage>) -> Arc<Self> {
+        excess_room::listen(&node);
         Arc::new(Self {
             node,
             storage,
@@ -81,6 +83,11 @@ impl DiskMonitor {
         self.node
             .disk
             .sample((cluster.node(), allowance), &peers, mono_ms);
+        let disk = last.sample.map(|(space, state)| match state {
+            DiskState::Full => (0, space.reserve_bytes),
+            _ => (space.available_bytes, space.reserve_bytes),
+        });
+        excess_room::sample(&self.node, cluster, disk);
         let Some((space, state)) = last.sample else {
             return;
         };

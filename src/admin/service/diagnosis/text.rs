@@ -4,6 +4,7 @@ use serde::Deserialize;
 use serde::de::value::{self, U32Deserializer};
 use troupemq_core::signal::DropReason;
 use troupemq_core::signal::removal::RemovalReason;
+use troupemq_core::signal::shortage::Shortage;
 use troupemq_server::actor::auth::explain::cause_of;
 use troupemq_server::actor::findings::{Finding, Kind, RefusalCause};
 
@@ -16,8 +17,7 @@ pub(super) const TOPIC_OFF: &str =
     "The broker publishes nothing there, because its configuration does not turn this topic on.";
 pub(super) const TENANT_UNKNOWN: &str = " The tenant is not known before a login succeeds, so this can be another tenant's client with the same id.";
 
-const QUEUE_REMEDY: &str =
-    "Bring the client online, make it read faster, or raise mqtt/queued-messages/max-queue-size.";
+const QUEUE_REMEDY: &str = "Bring the client online, make it read faster, or raise mqtt/queued-messages/max-queue-size or its limit in bytes.";
 const PROTOCOL_REMEDY: &str =
     "Correct the client, or update its MQTT library. A trace shows the packets that it sends.";
 const LIMIT_REMEDY: &str = "Make the client stay within the limit, or change the setting.";
@@ -490,7 +490,11 @@ fn drop_cause(text: &str) -> Cause {
             .find(|reason| reason.text() == text)
             .and_then(of_removal)
     };
-    dropped.or_else(removed).unwrap_or((
+    let short = || {
+        let shortage = Shortage::ALL.into_iter().find(|it| it.text() == text)?;
+        Some((shortage.detail(), shortage.remedy()))
+    };
+    dropped.or_else(removed).or_else(short).unwrap_or((
         "of a reason that this node does not know",
         "`troupemq undelivered` names it.",
     ))

@@ -205,6 +205,7 @@ impl State {
     }
 
     pub(super) fn restart_deadlines(&mut self, now_ms: u64) {
+        self.restart_grace_periods(now_ms);
         self.sessions
             .restart_deadlines(now_ms, &mut self.due, &mut self.dirty);
         self.waits.restart(now_ms, &mut self.due, &mut self.dirty);

@@ -11,6 +11,7 @@ use crate::replica::event::Outcome;
 use crate::replica::ids::ConnectionRef;
 use crate::replica::queues::{Bounds, Loss, Pushed, QueueEntry, QueueStep, Slot};
 use crate::replica::records::QueueOwner;
+use crate::replica::since;
 use crate::replica::state::State;
 use crate::signal::withheld::DROP_DETAIL;
 use crate::signal::{DropReason, Receiver};
@@ -116,8 +117,10 @@ impl State {
         }
         let retained_origin = entry.retained_origin;
         let owner = || QueueOwner::Session(client.clone());
-        let pushed = if bounds.may_exceed(&session.queue, &session.queue_head) && !retained_origin {
-            self.push_beyond_limit(&owner(), entry, bounds)
+        let has_periods = self.rules.has(since::GRACE_PERIODS);
+        let queue = (&*session.queue, &session.queue_head);
+        let pushed = if !retained_origin && bounds.may_exceed(queue, &entry, has_periods) {
+            self.push_beyond_limit(scope, &owner(), entry, bounds)
         } else {
             let queue = (&mut *session.queue, &mut session.queue_head);
             self.queues.push(queue, entry, bounds, owner, &mut self.due)
@@ -130,7 +133,8 @@ impl State {
         self.record_push(scope, pushed, (message, qos), tenant::of_key(client), owner);
     }
 
-    /// Marks the records that a push changed, and reports any dropped message.
+    /// Marks the records that a push changed, and reports any dropped message with
+    /// `Scope::shortage`.
     pub(super) fn record_push(
         &mut self,
         scope: &mut Scope,
@@ -143,13 +147,15 @@ impl State {
             Pushed::Queued => Vec::new(),
             Pushed::QueuedInstead { discarded } => discarded,
             Pushed::Refused => {
-                return self.report_dropped(
+                self.report_dropped(
                     scope,
                     message.clone(),
                     qos,
                     owner().receiver(),
                     DropReason::ClientMessageQueueFull,
                 );
+                scope.shortage = None;
+                return;
             }
         };
         self.queues.count_entry(
@@ -178,6 +184,7 @@ impl State {
                 );
             }
         }
+        scope.shortage = None;
     }
 
     fn charge_newest_entry(&mut self, tenant: &str, owner: QueueOwner) {

@@ -1,4 +1,5 @@
-//! Tests of the queues that exceed their limit of ten messages.
+//! Tests of the queues that exceed their limit of ten messages. `grace_test` has those that need
+//! cluster version 10.
 
 use crate::replica::command::{Command, ConnectCommand, Extension, RoutingOptions, Target};
 use crate::replica::ids::ConnectionRef;
@@ -9,41 +10,40 @@ use crate::replica::testing::{
 };
 use crate::replica::{StoredLimits, since};
 
-const ON: ConnectionRef = ConnectionRef {
+pub(super) const ON: ConnectionRef = ConnectionRef {
     node: 1,
     incarnation: 1,
     connection: 1,
 };
 
 /// A shard with the connected sessions `a` and `b`.
-fn with_grace(grace_s: u32) -> Bench {
+pub(super) fn with_rules(version: u16, grace_s: u32) -> Bench {
     let mut bench = Bench::new();
-    bench.run(
-        Extension::Configure {
-            version: since::QUEUE_EXCESS,
-            grace_s,
-        }
-        .into(),
-    );
+    bench.run(Extension::Configure { version, grace_s }.into());
     bench.connect(connect("a", ON));
     bench.connect(connect("b", ON));
     bench
 }
 
-fn session(client: &str) -> QueueOwner {
+/// The same shard in each cluster version that has excess.
+fn with_grace(grace_s: u32) -> [Bench; 2] {
+    [since::QUEUE_EXCESS, since::GRACE_PERIODS].map(|version| with_rules(version, grace_s))
+}
+
+pub(super) fn session(client: &str) -> QueueOwner {
     QueueOwner::Session(client.into())
 }
 
-fn owners() -> [QueueOwner; 2] {
+pub(super) fn owners() -> [QueueOwner; 2] {
     [session("a"), QueueOwner::Group(group("g", "t"))]
 }
 
-fn size() -> u64 {
+pub(super) fn size() -> u64 {
     message("t").size_bytes() as u64
 }
 
 /// Returns the length of the queue. The test continues with a state that was loaded from records.
-fn send(bench: &mut Bench, owner: &QueueOwner, count: usize, is_burst: bool) -> usize {
+pub(super) fn send(bench: &mut Bench, owner: &QueueOwner, count: usize, is_burst: bool) -> usize {
     for _ in 0..count {
         let mut targets = vec![match owner {
             QueueOwner::Session(client) => to_session(client),
@@ -69,7 +69,7 @@ fn send(bench: &mut Bench, owner: &QueueOwner, count: usize, is_burst: bool) -> 
     bench.state.queue_of(owner).unwrap().entries.len()
 }
 
-fn finish(bench: &mut Bench, owner: &QueueOwner, count: usize) {
+pub(super) fn finish(bench: &mut Bench, owner: &QueueOwner, count: usize) {
     let first = bench
         .state
         .queue_of(owner)
@@ -92,26 +92,27 @@ fn finish(bench: &mut Bench, owner: &QueueOwner, count: usize) {
 
 #[test]
 fn an_offline_session_grows_until_the_grace_period_after_its_disconnect_ends() {
-    let mut bench = with_grace(30);
-    bench.pass(60_000);
-    bench.run(disconnect("a", ON, false));
-    bench.run(disconnect("b", ON, false));
-    bench.pass(29_999);
-    assert_eq!(send(&mut bench, &session("a"), 50, false), 50);
-    assert!(!bench.state.is_full(&"a".into()));
-    bench.pass(1);
-    assert!(bench.state.is_full(&"a".into()));
-    assert_eq!(bench.state.catching_up(&session("a")), None);
-    assert_eq!(send(&mut bench, &session("a"), 50, false), 50);
-    assert_eq!(send(&mut bench, &session("b"), 50, false), 10);
-    bench.connect(connect("a", ON));
-    assert_eq!(send(&mut bench, &session("a"), 50, false), 100);
+    for mut bench in with_grace(30) {
+        bench.pass(60_000);
+        bench.run(disconnect("a", ON, false));
+        bench.run(disconnect("b", ON, false));
+        bench.pass(29_999);
+        assert_eq!(send(&mut bench, &session("a"), 50, false), 50);
+        assert!(!bench.state.is_full(&"a".into()));
+        bench.pass(1);
+        assert!(bench.state.is_full(&"a".into()));
+        assert_eq!(bench.state.grace(&session("a")), None);
+        assert_eq!(send(&mut bench, &session("a"), 50, false), 50);
+        assert_eq!(send(&mut bench, &session("b"), 50, false), 10);
+        bench.connect(connect("a", ON));
+        assert_eq!(send(&mut bench, &session("a"), 50, false), 100);
+    }
 }
 
 #[test]
-fn a_queue_grows_while_its_subscriber_acknowledges_within_the_grace_period() {
+fn in_version_9_each_acknowledgement_restarts_the_grace_period() {
     for owner in owners() {
-        let mut bench = with_grace(30);
+        let mut bench = with_rules(9, 30);
         bench.pass(3_600_000);
         assert_eq!(send(&mut bench, &owner, 20, false), 20);
         bench.pass(29_000);
@@ -119,7 +120,7 @@ fn a_queue_grows_while_its_subscriber_acknowledges_within_the_grace_period() {
         bench.pass(29_000);
         assert_eq!(send(&mut bench, &owner, 20, false), 39);
         assert_eq!(
-            bench.state.excess(),
+            bench.state.excesses.get(&owner).unwrap().held,
             Held {
                 entries: 29,
                 bytes: 29 * size()
@@ -135,35 +136,38 @@ fn a_queue_grows_while_its_subscriber_acknowledges_within_the_grace_period() {
 #[test]
 fn the_limit_in_bytes_applies_during_the_grace_period() {
     for reject in [false, true] {
-        let mut bench = with_grace(30);
-        bench.run(Command::SetLimits(StoredLimits {
-            queue_bytes_max: 25 * size(),
-            reject,
-        }));
-        send(&mut bench, &session("a"), 20, false);
-        assert!(!bench.state.would_reject("a", &message("t")));
-        assert_eq!(send(&mut bench, &session("a"), 20, false), 25);
-        assert_eq!(bench.state.would_reject("a", &message("t")), reject);
+        for mut bench in with_grace(30) {
+            bench.run(Command::SetLimits(StoredLimits {
+                queue_bytes_max: 25 * size(),
+                reject,
+            }));
+            send(&mut bench, &session("a"), 20, false);
+            assert!(!bench.state.would_reject("a", &message("t")));
+            assert_eq!(send(&mut bench, &session("a"), 20, false), 25);
+            assert_eq!(bench.state.would_reject("a", &message("t")), reject);
+        }
     }
 }
 
 #[test]
 fn without_a_grace_period_only_a_burst_exceeds_the_limit() {
     for owner in owners() {
-        let mut bench = with_grace(0);
-        assert_eq!(send(&mut bench, &owner, 5, false), 5);
-        assert_eq!(send(&mut bench, &owner, 100, true), 105);
-        assert_eq!(send(&mut bench, &owner, 20, false), 110);
-        bench.pass(10_000);
-        assert_eq!(send(&mut bench, &owner, 20, true), 110);
-        finish(&mut bench, &owner, 1);
-        assert_eq!(send(&mut bench, &owner, 20, true), 129);
-        finish(&mut bench, &owner, 125);
-        assert_eq!(send(&mut bench, &owner, 20, false), 10);
+        for mut bench in with_grace(0) {
+            assert_eq!(send(&mut bench, &owner, 5, false), 5);
+            assert_eq!(send(&mut bench, &owner, 100, true), 105);
+            assert_eq!(send(&mut bench, &owner, 20, false), 110);
+            bench.pass(10_000);
+            assert_eq!(send(&mut bench, &owner, 20, true), 110);
+            finish(&mut bench, &owner, 1);
+            assert_eq!(send(&mut bench, &owner, 20, true), 129);
+            finish(&mut bench, &owner, 125);
+            assert_eq!(send(&mut bench, &owner, 20, false), 10);
+        }
     }
-    let mut bench = with_grace(0);
-    bench.run(disconnect("a", ON, false));
-    assert_eq!(send(&mut bench, &session("a"), 20, true), 10);
+    for mut bench in with_grace(0) {
+        bench.run(disconnect("a", ON, false));
+        assert_eq!(send(&mut bench, &session("a"), 20, true), 10);
+    }
 }
 
 #[test]
@@ -174,60 +178,56 @@ fn a_shard_without_rules_keeps_the_limit() {
 }
 
 #[test]
-fn a_queue_gets_half_of_the_excess_that_the_others_leave() {
-    for free in [
+fn in_version_9_a_queue_gets_half_of_the_excess_that_the_others_leave() {
+    for max in [
         Held {
-            entries: 160,
+            entries: 80,
             ..Held::MAX
         },
         Held {
-            bytes: 160 * size(),
+            bytes: 80 * size(),
             ..Held::MAX
         },
     ] {
-        let mut bench = with_grace(30);
-        bench.run(bench.state.excess_max_command(free).unwrap());
-        assert_eq!(bench.state.excess_max_command(free), None);
+        let mut bench = with_rules(9, 30);
+        bench.run(Extension::SetExcessMax(max).into());
         assert_eq!(send(&mut bench, &session("a"), 100, false), 10 + 40);
         assert_eq!(send(&mut bench, &session("b"), 100, true), 10 + 20);
         bench.connect(ConnectCommand {
             clean_start: true,
             ..connect("a", ON)
         });
-        assert_eq!(bench.state.excess().entries, 20);
+        assert_eq!(send(&mut bench, &session("a"), 100, false), 10 + 30);
     }
 }
 
 #[test]
-fn the_excess_of_an_abandoned_queue_is_dropped_first_and_reported() {
+fn in_version_9_any_excess_can_be_dropped_and_is_reported() {
     for (discard_oldest, first_seq) in [(false, 1), (true, 21)] {
-        let mut bench = with_grace(30);
+        let mut bench = with_rules(9, 30);
         bench.connect(ConnectCommand {
             discard_oldest,
             ..connect("a", ON)
         });
         bench.run(disconnect("a", ON, false));
         send(&mut bench, &session("a"), 30, false);
-        bench.pass(30_000);
         send(&mut bench, &session("b"), 90, false);
-        assert_eq!(bench.state.drop_excess_command(50 * size()), None);
-        let (_, events) = bench.run(bench.state.drop_excess_command(45 * size()).unwrap());
+        let drop = |owner| Command::from(Extension::DropExcess { owner });
+        let (_, events) = bench.run(drop(session("a")));
         assert_eq!(outbox_of(&events), ["drop t"; 20]);
         assert_eq!(
             bench.queued_seqs("a"),
             Vec::from_iter(first_seq..first_seq + 10)
         );
-        assert_eq!(bench.state.drop_excess_command(45 * size()), None);
         // The messages in flight stay.
-        bench.run(bench.state.drop_excess_command(0).unwrap());
+        bench.run(drop(session("b")));
         assert_eq!(bench.queued_seqs("b").len(), 50);
-        assert_eq!(bench.state.drop_excess_command(0), None);
     }
 }
 
 #[test]
 fn each_change_is_written() {
-    let mut bench = with_grace(30);
+    let mut bench = with_rules(9, 30);
     let disk = Disk::default();
     bench.run(Extension::SetExcessMax(Held::MAX).into());
     for step in 0..40 {
@@ -254,9 +254,10 @@ fn the_encodings_never_change() {
         base_bytes: 3,
         burst_seq: 6,
         held,
+        period: None,
     };
-    assert_eq!(encode(&excess), [1, 1, 2, 1, 3, 4, 5, 6]);
-    assert_eq!(encode(&with_grace(30).state.rules), [1, 9, 30]);
+    assert_eq!(excess.encode(), [1, 1, 2, 1, 3, 4, 5, 6]);
+    assert_eq!(encode(&with_rules(9, 30).state.rules), [1, 9, 30]);
     assert_eq!(
         [RecordKey::Rules.encode(), RecordKey::ExcessMax.encode()],
         [[5], [6]]

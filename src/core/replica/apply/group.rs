@@ -15,6 +15,7 @@ use crate::replica::outbox::OutboxEvent;
 use crate::replica::queues::{Bounds, Held, Pushed, QueueEntry, QueueHead, QueueStep};
 use crate::replica::records::QueueOwner;
 use crate::replica::sessions::{SubscriptionRecord, is_internal};
+use crate::replica::since;
 use crate::replica::state::State;
 use crate::signal::Receiver;
 use crate::signal::removal::RemovalReason;
@@ -49,8 +50,9 @@ impl State {
         let former_limit = std::mem::replace(&mut group.queue_head.limit, limit);
         group.queue_head.discard_oldest = discard_oldest;
         let owner = || QueueOwner::Group(id.clone());
-        let pushed = if bounds.may_exceed(&group.queue, &group.queue_head) {
-            self.push_beyond_limit(&owner(), entry, bounds)
+        let has_periods = self.rules.has(since::GRACE_PERIODS);
+        let pushed = if bounds.may_exceed((&group.queue, &group.queue_head), &entry, has_periods) {
+            self.push_beyond_limit(scope, &owner(), entry, bounds)
         } else {
             let queue = (&mut group.queue, &mut group.queue_head);
             self.queues.push(queue, entry, bounds, owner, &mut self.due)

@@ -1,6 +1,8 @@
 //! Gives sessions, connections and shared queues their identities, and applies the commands that
 //! carry one.
 
+use bytestring::ByteString;
+
 use super::scope::Scope;
 use crate::mqtt::{GroupId, ReasonCode};
 use crate::replica::command::{Command, CommandOption};
@@ -43,7 +45,13 @@ impl State {
     }
 
     /// The caller marks the session's record.
-    pub(super) fn update_lifetime(&mut self, scope: &Scope, client: &str, change: SessionChange) {
+    pub(super) fn update_lifetime(
+        &mut self,
+        scope: &Scope,
+        client: &ByteString,
+        change: SessionChange,
+    ) {
+        self.note_session_change(client, change);
         if self.rules.has(since::IDENTITIES)
             && let Some(stored) = self.sessions.table.stored_mut(client)
         {

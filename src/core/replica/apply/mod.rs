@@ -34,6 +34,8 @@ mod excess_test;
 #[cfg(test)]
 mod failover_test;
 #[cfg(test)]
+mod grace_test;
+#[cfg(test)]
 mod held_test;
 #[cfg(test)]
 mod identity_test;
@@ -397,6 +399,9 @@ impl State {
                 return self.apply_with(scope, options, command);
             }
             Extension::SetExcessMax(max) => self.excesses.set_max(*max, &mut self.dirty),
+            Extension::SetShortage(shortage) => {
+                self.excesses.set_shortage(*shortage, &mut self.dirty)
+            }
             Extension::DropExcess { owner } => self.drop_excess(scope, owner),
         }
         Outcome::Done

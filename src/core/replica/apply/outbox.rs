@@ -22,7 +22,7 @@ use crate::replica::state::State;
 use crate::signal::namespace::{Namespace, is_in_namespace};
 use crate::signal::{
     ConnectionFacts, DropReason, Dropped, EndedOn, Expired, Lifecycle, LifecycleEvent, Receiver,
-    RenderedOnce, withheld,
+    RenderedOnce,
 };
 
 /// Once one log entry has reported this many bytes of distinct queued messages, further reports
@@ -165,11 +165,7 @@ impl State {
         } else {
             message
         };
-        let message = if scope.withholds {
-            withheld::marked(message)
-        } else {
-            message
-        };
+        let message = scope.with_cause(message);
         let receiver = reported(receiver);
         let dropped = Dropped {
             message,

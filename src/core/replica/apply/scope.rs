@@ -10,6 +10,8 @@ use crate::mqtt::{GroupId, Message};
 use crate::replica::event::{Applied, Event};
 use crate::replica::ids::{Incarnation, NodeId};
 use crate::replica::sessions::SubscriptionChange;
+use crate::signal::shortage::Shortage;
+use crate::signal::withheld;
 
 /// The context of one log entry: its time, its index and the output so far.
 #[derive(Debug)]
@@ -25,6 +27,11 @@ pub(super) struct Scope {
     pub bypass_outbox: bool,
     /// The current command drops messages because their receiver may not read them.
     pub withholds: bool,
+    /// The cause of the drops that are being reported, if it is a lack of room.
+    pub shortage: Option<Shortage>,
+    /// The last message that was marked with a shortage, before and after. The reports of a
+    /// broadcast share it, so that it is stored once.
+    marked: Option<(Shortage, Arc<Message>, Arc<Message>)>,
     /// The current command carries an `Identity`, which has been checked.
     pub is_identified: bool,
     /// A queue refused the current command's message.
@@ -52,12 +59,32 @@ impl Scope {
             origin: (0, 0, 0),
             bypass_outbox: false,
             withholds: false,
+            shortage: None,
+            marked: None,
             is_identified: false,
             refused: false,
             reported: Reported::default(),
             queued: HashSet::default(),
             queued_groups: BTreeSet::new(),
         }
+    }
+
+    /// Marks a dropped message with the cause of the current drops.
+    pub(super) fn with_cause(&mut self, message: Arc<Message>) -> Arc<Message> {
+        if self.withholds {
+            return withheld::marked(message);
+        }
+        let Some(shortage) = self.shortage else {
+            return message;
+        };
+        let marked = match self.marked.take() {
+            Some((last, plain, marked)) if last == shortage && Arc::ptr_eq(&plain, &message) => {
+                marked
+            }
+            _ => shortage.mark(&message),
+        };
+        self.marked = Some((shortage, message, Arc::clone(&marked)));
+        marked
     }
 
     pub(super) fn emit(&mut self, event: Event) {

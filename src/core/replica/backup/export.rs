@@ -199,6 +199,7 @@ impl<'a> Exporter<'a> {
             | RecordKey::Rules
             | RecordKey::ChecksAllWills
             | RecordKey::ExcessMax
+            | RecordKey::Shortage
             | RecordKey::Excess(_)
             | RecordKey::Limits
             | RecordKey::Consumer(_)

@@ -13,6 +13,7 @@ use crate::replica::records::{Position, QueueOwner};
 use crate::replica::retained::UnconfirmedValue;
 use crate::replica::since;
 use crate::signal::namespace::Annotation;
+use crate::signal::shortage::Shortage;
 
 /// Submit it with `into()`. The outcome is `Done` unless a variant names another. The order of
 /// variants and fields is part of the disk and wire format, so a new command is a new variant at
@@ -81,9 +82,11 @@ pub enum Extension {
         options: Vec<CommandOption>,
         command: Box<Command>,
     },
-    /// Sets how much the shard's queues together may hold beyond their limits in messages.
+    /// Sets how much the shard's queues together may hold beyond their limits in messages. It has an
+    /// effect only in cluster version 9, and only release 0.4.0 submits it.
     SetExcessMax(Held),
-    /// Drops and reports a part of what a queue holds beyond its limit in messages.
+    /// Drops and reports a part of what a queue holds beyond its limit in messages. From cluster
+    /// version 10, it has no effect during the queue's grace period.
     DropExcess { owner: QueueOwner },
     /// Starts again, after an outage, the waits for members and the deadlines of the sessions whose
     /// connections ended with their node.
@@ -126,6 +129,8 @@ pub enum Extension {
         connection: ConnectionRef,
         login: ByteString,
     },
+    /// Sets what the cluster lacks for queues to grow beyond their limits in messages.
+    SetShortage(Option<Shortage>),
 }
 
 /// A fact that a released command has no field for. A new option is a new variant at the end.
@@ -165,6 +170,7 @@ impl Extension {
             }
             Self::RestartDeadlines => since::RESTARTED_DEADLINES,
             Self::SetExcessMax(_) | Self::DropExcess { .. } => since::QUEUE_EXCESS,
+            Self::SetShortage(_) => since::GRACE_PERIODS,
         }
     }
 }

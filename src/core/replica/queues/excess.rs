@@ -1,22 +1,30 @@
-//! The queues that may exceed their limit in messages, and what they hold beyond it.
+//! The queues that may exceed their limit in messages.
 //!
 //! A queue may do so during the grace period, and for a burst of the broker's own messages. What it
-//! holds beyond the limit is its *excess*. The shard's leader sets a maximum for all excess from
-//! the free space, and no queue may hold more of that than is still free.
+//! holds beyond the limit is its *excess*. The shard's leader tells the shard when the cluster has
+//! no room for more.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use super::grace::{GraceClock, GracePeriod};
 use super::held::Held;
 use super::limits::{Arrival, Bounds};
 use super::queue::{Queue, QueueHead};
-use crate::replica::records::{DirtyRecords, QueueOwner, Record, RecordKey, encode};
+use super::slot::QueueEntry;
+use crate::replica::footprint::EXCESS_BYTES;
+use crate::replica::records::{
+    DirtyRecords, QueueOwner, Record, RecordError, RecordKey, decode, encode, split_prefix,
+    with_prefix,
+};
+use crate::signal::shortage::Shortage;
 
 /// The state of one such queue. The order of the fields is part of the data format.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Excess {
-    /// When this state began, or the subscriber last acknowledged a message, in shard time.
+    /// When this state began, or the subscriber last acknowledged a message, in shard time. From
+    /// cluster version 10, a connect and a disconnect count too.
     pub active_ms: u64,
     /// The number of entries that do not count towards the limit. Each message of a burst adds one,
     /// and each finished delivery takes one.
@@ -28,6 +36,9 @@ pub(crate) struct Excess {
     pub held: Held,
     /// The last entry of a burst. `discard-oldest` spares the entries up to it.
     pub burst_seq: u64,
+    /// It is the prefix of the record.
+    #[serde(skip)]
+    pub period: Option<GracePeriod>,
 }
 
 impl Excess {
@@ -49,6 +60,30 @@ impl Excess {
         let is_needed = has_burst || self.exempt > 0 || self.is_catching_up;
         (is_needed && !is_short(queue, head)).then_some(self)
     }
+
+    pub(crate) fn is_used_up(&self) -> bool {
+        self.period.is_some_and(|period| period.is_used_up)
+    }
+
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        match self.period {
+            Some(_) => with_prefix(&self.period, encode(self)),
+            None => encode(self),
+        }
+    }
+
+    pub(crate) fn decode(key: &[u8], value: &[u8]) -> Result<Self, RecordError> {
+        let (period, rest) = split_prefix(key, value)?;
+        Ok(Self {
+            period,
+            ..decode(key, rest)?
+        })
+    }
+
+    /// Its place in `Excesses::by_activity`, if it has one.
+    fn activity(&self) -> Option<(bool, u64)> {
+        (self.held.entries > 0).then_some((self.is_used_up(), self.active_ms))
+    }
 }
 
 /// Whether a queue is so short that its publishers do not wait for it.
@@ -57,22 +92,34 @@ fn is_short(queue: &Queue, head: &QueueHead) -> bool {
 }
 
 impl Bounds {
-    /// Whether a push depends on the queue's `Excess`, or changes it.
-    pub(crate) fn may_exceed(self, queue: &Queue, head: &QueueHead) -> bool {
-        match self.arrival {
+    /// Whether a push depends on the queue's `Excess`, or changes it. From cluster version 10, which
+    /// `has_periods`, so does each one that the limit in bytes would affect.
+    pub(crate) fn may_exceed(
+        self,
+        (queue, head): (&Queue, &QueueHead),
+        entry: &QueueEntry,
+        has_periods: bool,
+    ) -> bool {
+        let is_long = match self.arrival {
             Some(Arrival::Published) => queue.counted() >= head.limit as usize,
             Some(Arrival::Burst) => !is_short(queue, head),
-            None => false,
-        }
+            None => return false,
+        };
+        is_long || (has_periods && queue.bytes() > 0 && queue.lacks_bytes(entry.size_bytes(), self))
     }
 }
 
 /// All such queues of a shard.
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct Excesses {
+    /// See `Extension::SetShortage`.
+    pub shortage: Option<Shortage>,
     /// See `Extension::SetExcessMax`.
     pub max: Option<Held>,
     by_owner: BTreeMap<QueueOwner, Excess>,
+    /// The queues that are beyond their limits, by whether they have used up their grace period, and
+    /// then by `Excess::active_ms`.
+    by_activity: BTreeSet<((bool, u64), QueueOwner)>,
     /// The sum of the excess.
     total: Held,
 }
@@ -82,15 +129,23 @@ impl Excesses {
         self.by_owner.get(owner).copied()
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (&QueueOwner, &Excess)> {
-        self.by_owner.iter()
+    pub(crate) fn owners(&self) -> impl Iterator<Item = &QueueOwner> {
+        self.by_owner.keys()
     }
 
-    pub(crate) fn total(&self) -> Held {
-        self.total
+    /// The queues beyond their limits whose grace period may have ended. Those that have been
+    /// inactive for the longest time come first.
+    pub(crate) fn expired(&self, clock: GraceClock) -> impl Iterator<Item = &QueueOwner> {
+        let inactive = (self.by_activity.iter()).take_while(move |((is_used_up, active_ms), _)| {
+            !is_used_up && clock.has_passed(*active_ms)
+        });
+        let used_up =
+            (self.by_activity.iter().rev()).take_while(|((is_used_up, _), _)| *is_used_up);
+        inactive.chain(used_up).map(|(_, owner)| owner)
     }
 
-    /// The most excess for a queue that has `own`: half of what the other queues leave.
+    /// In cluster version 9, the most excess for a queue that has `own`: half of what the other
+    /// queues leave.
     pub(crate) fn share(&self, own: Held) -> Held {
         let others = self.total.minus(own);
         self.max.map_or(Held::MAX, |max| max.minus(others).half())
@@ -101,41 +156,75 @@ impl Excesses {
         dirty.mark(RecordKey::ExcessMax);
     }
 
+    pub(crate) fn set_shortage(&mut self, shortage: Option<Shortage>, dirty: &mut DirtyRecords) {
+        let before = std::mem::replace(&mut self.shortage, shortage);
+        mark_change(before, shortage, || RecordKey::Shortage, dirty);
+    }
+
     pub(crate) fn set(
         &mut self,
         owner: &QueueOwner,
         next: Option<Excess>,
         dirty: &mut DirtyRecords,
     ) {
+        let before = self.replace(owner, next);
+        mark_change(before, next, || RecordKey::Excess(owner.clone()), dirty);
+    }
+
+    pub(crate) fn load(&mut self, owner: &QueueOwner, excess: Excess) {
+        self.replace(owner, Some(excess));
+    }
+
+    fn replace(&mut self, owner: &QueueOwner, next: Option<Excess>) -> Option<Excess> {
         let before = match next {
             Some(next) => self.by_owner.insert(owner.clone(), next),
             None => self.by_owner.remove(owner),
         };
-        if before == next {
-            return;
+        let [from, to] = [before, next].map(Option::unwrap_or_default);
+        self.total = self.total.minus(from.held).plus(to.held);
+        if from.activity() != to.activity() {
+            if let Some(activity) = from.activity() {
+                self.by_activity.remove(&(activity, owner.clone()));
+            }
+            if let Some(activity) = to.activity() {
+                self.by_activity.insert((activity, owner.clone()));
+            }
         }
-        let held = |excess: Option<Excess>| excess.unwrap_or_default().held;
-        self.total = self.total.minus(held(before)).plus(held(next));
-        let key = RecordKey::Excess(owner.clone());
-        match (before, next) {
-            (None, _) => dirty.created(key),
-            (_, None) => dirty.gone(key),
-            (Some(_), Some(_)) => dirty.mark(key),
-        }
+        before
     }
 
-    pub(crate) fn load(&mut self, owner: QueueOwner, excess: Excess) {
-        self.total = self.total.plus(excess.held);
-        self.by_owner.insert(owner, excess);
+    pub(crate) fn footprint(&self) -> u64 {
+        self.by_owner.len() as u64 * EXCESS_BYTES
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.by_owner.is_empty()
     }
 
     pub(crate) fn records(&self) -> impl Iterator<Item = Record> + '_ {
         let max = self
             .max
             .map(|max| (RecordKey::ExcessMax.encode(), encode(&max)));
-        let queues = self
-            .iter()
-            .map(|(owner, excess)| (RecordKey::Excess(owner.clone()).encode(), encode(excess)));
-        max.into_iter().chain(queues)
+        let shortage = self
+            .shortage
+            .map(|shortage| (RecordKey::Shortage.encode(), encode(&shortage)));
+        let queues = (self.by_owner.iter())
+            .map(|(owner, excess)| (RecordKey::Excess(owner.clone()).encode(), excess.encode()));
+        max.into_iter().chain(shortage).chain(queues)
+    }
+}
+
+/// Marks a record that exists only while it has a value.
+fn mark_change<T: PartialEq>(
+    before: Option<T>,
+    next: Option<T>,
+    key: impl FnOnce() -> RecordKey,
+    dirty: &mut DirtyRecords,
+) {
+    match (before, next) {
+        (None, Some(_)) => dirty.created(key()),
+        (Some(_), None) => dirty.gone(key()),
+        (Some(before), Some(next)) if before != next => dirty.mark(key()),
+        _ => {}
     }
 }

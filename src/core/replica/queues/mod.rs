@@ -2,6 +2,7 @@
 //! shard, and `Groups` owns the queues of shared subscriptions.
 
 mod excess;
+mod grace;
 mod groups;
 mod held;
 mod lazy;
@@ -25,6 +26,7 @@ pub use read::{Fetch, Found, QueueRead};
 pub use slot::{QueueEntry, QueueStep, Slot};
 
 pub(super) use excess::{Excess, Excesses};
+pub(super) use grace::{GraceClock, GracePeriod};
 pub(super) use groups::Groups;
 pub(super) use limits::{Arrival, Bounds};
 pub(super) use on_disk::{NO_MESSAGE, RESIDENT_FIRST, decode_entry, fetch_entries};

@@ -173,8 +173,12 @@ impl Queue {
             .min(self.bytes)
     }
 
+    pub(crate) fn lacks_bytes(&self, bytes: usize, bounds: Bounds) -> bool {
+        self.bytes_to_free(bytes, bounds) > 0
+    }
+
     pub(crate) fn is_full_for(&self, head: &QueueHead, bytes: usize, bounds: Bounds) -> bool {
-        self.is_full(head, bounds) || self.bytes_to_free(bytes, bounds) > 0
+        self.is_full(head, bounds) || self.lacks_bytes(bytes, bounds)
     }
 
     /// Whether the queue has reached four fifths of its limit.
@@ -396,6 +400,13 @@ impl Queue {
                 && (slot.seq() <= self.begun_seq || !slot.has_message());
             index >= self.shielded as usize && slot.seq() > self.reserved_seq && !has_begun
         })
+    }
+
+    /// The entries that may be removed as excess.
+    pub(crate) fn excess_slots(&self) -> impl DoubleEndedIterator<Item = &Slot> {
+        (self.entries.iter().enumerate())
+            .filter(|(index, slot)| self.may_discard(*index) && !slot.is_retained_origin())
+            .map(|(_, slot)| slot)
     }
 
     /// When the first entry that is not shielded expires, in shard time.

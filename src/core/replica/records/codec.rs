@@ -48,7 +48,8 @@ const FORMAT_INLINE: u8 = 4;
 /// presence (see `presence`); since cluster version 7.
 const FORMAT_VERSIONED: u8 = 5;
 /// The format of a session that has a `Lifetime`, or a lifecycle event that has an `EndedOn`. That
-/// precedes the record in another format; since cluster version 9.
+/// precedes the record in another format; since cluster version 9. From version 10, the excess of a
+/// queue can have a `GracePeriod` in the same way.
 const FORMAT_PREFIXED: u8 = 6;
 
 /// A record's reference to the payload store.

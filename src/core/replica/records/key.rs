@@ -66,6 +66,8 @@ pub(crate) enum RecordKey {
     ExcessMax,
     /// A queue that may exceed its limit in messages.
     Excess(QueueOwner),
+    /// See `Extension::SetShortage`; since cluster version 10.
+    Shortage,
     Session(ByteString),
     QueueHead(ByteString),
     Subscription(ByteString, SubscriptionFilter),
@@ -128,6 +130,7 @@ const CLOCK_SKEW: u8 = 0x03;
 const LIMITS: u8 = 0x04;
 const RULES: u8 = 0x05;
 const EXCESS_MAX: u8 = 0x06;
+const SHORTAGE: u8 = 0x07;
 const SESSION: u8 = 0x10;
 const QUEUE_HEAD: u8 = 0x11;
 const SUBSCRIPTION: u8 = 0x12;
@@ -215,6 +218,7 @@ impl RecordKey {
             Self::Limits => vec![LIMITS],
             Self::Rules => vec![RULES],
             Self::ExcessMax => vec![EXCESS_MAX],
+            Self::Shortage => vec![SHORTAGE],
             Self::Excess(QueueOwner::Session(client)) => joined(SESSION_EXCESS, &[client.as_ref()]),
             Self::Excess(QueueOwner::Group(GroupId { share, filter })) => joined(
                 GROUP_EXCESS,
@@ -303,8 +307,9 @@ impl RecordKey {
             FIRST_GROUP_SEQ if rest.is_empty() => Self::FirstGroupSeq,
             RULES if rest.is_empty() => Self::Rules,
             EXCESS_MAX if rest.is_empty() => Self::ExcessMax,
+            SHORTAGE if rest.is_empty() => Self::Shortage,
             CHECKS_ALL_WILLS if rest.is_empty() => Self::ChecksAllWills,
-            HEAD | LIMITS | CHECKS_ALL_WILLS | RULES | EXCESS_MAX | MEMBER_WAIT
+            HEAD | LIMITS | CHECKS_ALL_WILLS | RULES | EXCESS_MAX | SHORTAGE | MEMBER_WAIT
             | FIRST_GROUP_SEQ => {
                 return Err("the key is too long");
             }

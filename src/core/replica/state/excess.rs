@@ -1,17 +1,49 @@
-//! Decides when a queue may exceed its limit in messages, and when its excess must give way.
+//! Decides when a queue may exceed its limit in messages, and which excess may be removed.
+//!
+//! During the grace period, a queue takes messages while the cluster has room, and none that it
+//! took is removed. Afterwards, its excess stays only until the room is needed.
 
 use bytestring::ByteString;
 
 use super::State;
 use crate::replica::command::{Command, Extension};
-use crate::replica::queues::{Arrival, Bounds, Excess, Held, Queue, QueueHead, Slot};
+use crate::replica::queues::{
+    Arrival, Bounds, Excess, GraceClock, GracePeriod, Held, Queue, QueueHead, Slot,
+};
 use crate::replica::records::QueueOwner;
 use crate::replica::since;
+use crate::signal::shortage::Shortage;
 
 /// A subscriber that has acknowledged nothing for this long gets no more room for bursts. It
 /// outlasts a failover, in which no acknowledgement is applied. Changing it needs a new cluster
 /// version.
 const BURST_IDLE_MAX_MS: u64 = 10_000;
+/// One batch of `DropExcess` commands ends once it removes this many entries or bytes.
+const BATCH_MAX: Held = Held {
+    entries: 256,
+    bytes: 1024 * 1024,
+};
+
+/// How a queue treats one message.
+pub(crate) struct Plan {
+    pub bounds: Bounds,
+    /// The state of the queue if it takes the message.
+    pub excess: Excess,
+    /// Why it would drop a message, unless that is its limit in messages.
+    pub shortage: Option<Shortage>,
+}
+
+/// What a queue in its grace period offers to publishers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Grace {
+    /// The entries beyond its limit that it takes in any case, because it has held them before.
+    pub beyond_limit: u32,
+    /// It can grow further, and that will last for a while.
+    pub can_grow: bool,
+    /// The subscriber is offline, or has returned to a backlog.
+    pub is_recovering: bool,
+}
 
 impl State {
     pub(crate) fn queue_and_head(&self, owner: &QueueOwner) -> Option<(&Queue, &QueueHead)> {
@@ -39,76 +71,152 @@ impl State {
         }
     }
 
-    /// The bounds for a message of `bytes`, and the state of the queue if it takes that message.
+    /// Decides on a message of `bytes`. `None` if the bounds allow no excess.
     pub(crate) fn plan_excess(
         &self,
         owner: &QueueOwner,
         bytes: usize,
         mut bounds: Bounds,
-    ) -> Option<(Bounds, Excess)> {
+    ) -> Option<Plan> {
         let arrival = bounds.arrival?;
         let (queue, head) = self.queue_and_head(owner)?;
-        let mut excess = self.excesses.get(owner).unwrap_or(Excess {
-            active_ms: self.head.last_at_ms,
-            ..Excess::default()
-        });
+        let mut excess = self.excess_of(owner);
         if excess.held.entries == 0 {
             excess.base_bytes = queue.bytes();
         }
-        let wanted = excess.held.plus(Held {
-            entries: 1,
-            bytes: bytes as u64,
-        });
-        if !wanted.fits(self.excesses.share(excess.held)) {
-            return Some((bounds, excess));
+        let has_periods = self.rules.has(since::GRACE_PERIODS);
+        if !has_periods && !self.fits_share(&excess, bytes) {
+            return Some(Plan {
+                bounds,
+                excess,
+                shortage: None,
+            });
         }
-        let (idle_ms, is_offline) = self.idle_ms(owner, &excess);
+        let (active_ms, is_offline) = self.activity(owner, &excess);
+        let clock = self.grace_clock();
         bounds.extra_entries = bounds.extra_entries.saturating_add(excess.exempt as usize);
         bounds.kept_seq = excess.burst_seq;
-        let follows_burst = queue
-            .entries
-            .back()
-            .is_some_and(|last| last.seq() <= excess.burst_seq);
-        if arrival == Arrival::Burst && !is_offline && idle_ms < BURST_IDLE_MAX_MS {
+        let lacks_bytes = queue.lacks_bytes(bytes, bounds);
+        let no_room = self.excesses.shortage;
+        let is_in_grace = !clock.has_passed(active_ms) && !excess.is_used_up();
+        let is_burst = arrival == Arrival::Burst && self.takes_bursts(active_ms, is_offline);
+        let follows_burst = (queue.entries.back()).is_some_and(|it| it.seq() <= excess.burst_seq);
+        let len = self.len_for_limit(owner, queue, &excess);
+        let is_at_limit = if has_periods {
+            len >= head.limit
+        } else {
+            queue.is_full(head, bounds)
+        };
+        let mut lacks_room = is_burst && no_room.is_some();
+        let may_exceed = if is_burst && no_room.is_none() {
             excess.exempt = excess.exempt.saturating_add(1);
             excess.burst_seq = head.next_seq;
-            bounds.extra_entries = usize::MAX;
-        } else if idle_ms < self.grace_ms() && queue.is_full(head, bounds) {
+            true
+        } else if is_in_grace && is_at_limit {
             excess.is_catching_up = true;
-            bounds.extra_entries = usize::MAX;
-        } else if follows_burst && head.discard_oldest && bounds.may_discard {
+            if has_periods {
+                let period = excess
+                    .period
+                    .get_or_insert(GracePeriod::new(active_ms, len));
+                if len >= period.peak || lacks_bytes {
+                    period.fall_behind(clock);
+                    lacks_room |= no_room.is_some() && !period.is_used_up;
+                }
+            }
+            !lacks_room && !excess.is_used_up()
+        } else {
             // The newest message has a place, although no entry can be discarded for it.
+            follows_burst && head.discard_oldest && bounds.may_discard && no_room.is_none()
+        };
+        if may_exceed {
             bounds.extra_entries = usize::MAX;
         }
-        Some((bounds, excess))
+        if has_periods && is_in_grace && !excess.is_used_up() {
+            bounds.may_discard &= !is_offline && excess.period.is_none();
+        }
+        let shortage = if queue.is_full(head, bounds) {
+            no_room.filter(|_| lacks_room)
+        } else {
+            (has_periods && lacks_bytes).then_some(Shortage::QueueBytes)
+        };
+        Some(Plan {
+            bounds,
+            excess,
+            shortage,
+        })
     }
 
-    fn grace_ms(&self) -> u64 {
-        u64::from(self.rules.grace_s) * 1000
+    /// In cluster version 9, whether a queue's share of the excess has room for a message.
+    fn fits_share(&self, excess: &Excess, bytes: usize) -> bool {
+        let message = Held {
+            entries: 1,
+            bytes: bytes as u64,
+        };
+        (excess.held.plus(message)).fits(self.excesses.share(excess.held))
     }
 
-    /// The time since the subscriber was last active, and whether it is known to be offline. The
-    /// members of a shared subscription belong to other shards, so only their acknowledgements
-    /// count.
-    fn idle_ms(&self, owner: &QueueOwner, excess: &Excess) -> (u64, bool) {
+    /// A queue's state, or the one with which it begins.
+    pub(crate) fn excess_of(&self, owner: &QueueOwner) -> Excess {
+        let has_periods = self.rules.has(since::GRACE_PERIODS);
+        let Some(mut excess) = self.excesses.get(owner) else {
+            let mut new = Excess {
+                active_ms: self.head.last_at_ms,
+                ..Excess::default()
+            };
+            if has_periods {
+                (new.active_ms, _) = self.activity(owner, &new);
+            }
+            return new;
+        };
+        if has_periods && excess.is_catching_up && excess.period.is_none() {
+            // The queue passed its limit in cluster version 9.
+            let (active_ms, _) = self.activity(owner, &excess);
+            let len = (self.queue_of(owner)).map_or(0, |it| self.len_for_limit(owner, it, &excess));
+            excess.period = Some(GracePeriod::new(active_ms, len));
+        }
+        excess
+    }
+
+    /// The entries of a queue that count towards its limit.
+    pub(crate) fn len_for_limit(&self, owner: &QueueOwner, queue: &Queue, excess: &Excess) -> u32 {
+        let held = match owner {
+            QueueOwner::Session(_) => 0,
+            QueueOwner::Group(group) => self.groups.held(group).entries,
+        };
+        let counted = u32::try_from(queue.counted()).unwrap_or(u32::MAX);
+        counted.saturating_sub(held).saturating_sub(excess.exempt)
+    }
+
+    pub(crate) fn grace_clock(&self) -> GraceClock {
+        GraceClock {
+            now_ms: self.head.last_at_ms,
+            grace_ms: u64::from(self.rules.grace_s) * 1000,
+        }
+    }
+
+    /// When the subscriber was last active, and whether it is known to be offline. The members of a
+    /// shared subscription belong to other shards, so only their acknowledgements count.
+    fn activity(&self, owner: &QueueOwner, excess: &Excess) -> (u64, bool) {
         let stored = match owner {
             QueueOwner::Session(client) => self.sessions.table.stored(client),
             QueueOwner::Group(_) => None,
         };
-        let is_offline = stored.is_some_and(|it| it.session.connection.is_none());
         let changed_ms = stored.map_or(0, |it| it.lifetime.changed_ms);
-        let active_ms = if is_offline {
-            changed_ms
+        if stored.is_some_and(|it| it.session.connection.is_none()) {
+            (changed_ms, true)
         } else {
-            changed_ms.max(excess.active_ms)
-        };
-        (self.head.last_at_ms.saturating_sub(active_ms), is_offline)
+            (changed_ms.max(excess.active_ms), false)
+        }
+    }
+
+    fn takes_bursts(&self, active_ms: u64, is_offline: bool) -> bool {
+        !is_offline && self.head.last_at_ms.saturating_sub(active_ms) < BURST_IDLE_MAX_MS
     }
 
     /// Whether a queue has no room for a published message of `bytes`.
     pub(super) fn is_full_for(&self, owner: &QueueOwner, bytes: usize, bounds: Bounds) -> bool {
         let plan = self.plan_excess(owner, bytes, bounds);
-        let bounds = plan.map_or(bounds, |(bounds, _)| bounds);
+        let bounds = plan.map_or(bounds, |plan| plan.bounds);
         self.queue_and_head(owner)
             .is_some_and(|(queue, head)| queue.is_full_for(head, bytes, bounds))
     }
@@ -139,23 +247,42 @@ impl State {
         stored.session.connection.is_none()
             && !head.discard_oldest
             && !self.queues.rejects()
-            && last_ms.saturating_sub(stored.lifetime.changed_ms) >= self.grace_ms()
+            && self.grace_clock().has_passed(stored.lifetime.changed_ms)
             && queue.next_expiry_ms().is_none_or(|at_ms| at_ms > until_ms)
             && beyond_limit >= self.exempt_entries(&QueueOwner::Session(client.clone())) as usize
     }
 
-    /// Whether a queue takes a published message beyond its limit in messages.
+    /// `None` if a queue has no grace period, or that has ended.
     #[doc(hidden)]
-    pub fn may_exceed_limit(&self, owner: &QueueOwner) -> bool {
+    pub fn grace(&self, owner: &QueueOwner) -> Option<Grace> {
         let mut bounds = self.with_excess(Bounds::NONE, false);
         if let QueueOwner::Session(client) = owner {
             bounds = self.sessions.bounds_for(client, bounds);
         }
-        self.plan_excess(owner, 0, bounds)
-            .is_some_and(|(_, excess)| {
-                let has_room = excess.held.entries < self.excesses.share(excess.held).entries;
-                has_room && self.idle_ms(owner, &excess).0 < self.grace_ms()
-            })
+        let (_, head) = bounds.arrival.and(self.queue_and_head(owner))?;
+        let excess = self.excess_of(owner);
+        let (active_ms, is_offline) = self.activity(owner, &excess);
+        let clock = self.grace_clock();
+        if clock.has_passed(active_ms) || excess.is_used_up() {
+            return None;
+        }
+        if !self.rules.has(since::GRACE_PERIODS) {
+            let share = self.excesses.share(excess.held);
+            return excess.held.fits(share.half()).then_some(Grace {
+                beyond_limit: 0,
+                can_grow: true,
+                is_recovering: excess.is_catching_up,
+            });
+        }
+        let period = excess.period.unwrap_or(GracePeriod::new(active_ms, 0));
+        // The second half of the period leaves time to slow the publishers of a subscriber that
+        // is still falling behind.
+        let is_early = clock.now_ms.saturating_sub(period.began_ms) < clock.grace_ms / 2;
+        Some(Grace {
+            beyond_limit: period.peak.saturating_sub(head.limit),
+            can_grow: (is_early || is_offline) && self.excesses.shortage.is_none(),
+            is_recovering: is_offline || period.has_returned,
+        })
     }
 
     /// The number of a queue's entries that do not count towards its limit, because of a burst.
@@ -164,60 +291,71 @@ impl State {
         self.excesses.get(owner).map_or(0, |it| it.exempt)
     }
 
-    /// The excess of a queue that is using the grace period, and the most that it may have.
-    #[doc(hidden)]
-    pub fn catching_up(&self, owner: &QueueOwner) -> Option<(Held, Held)> {
-        let excess = self
-            .excesses
-            .get(owner)
-            .filter(|it| it.is_catching_up && self.idle_ms(owner, it).0 < self.grace_ms())?;
-        Some((excess.held, self.excesses.share(excess.held)))
-    }
-
-    /// What the shard's queues hold beyond their limits in messages.
-    #[doc(hidden)]
-    pub fn excess(&self) -> Held {
-        self.excesses.total()
-    }
-
-    /// The command that lets the excess grow until it equals the `free` space. `None` if the stored
-    /// maximum is within a quarter of that.
-    #[doc(hidden)]
-    pub fn excess_max_command(&self, free: Held) -> Option<Command> {
-        let wanted = free.plus(self.excess()).half();
-        let is_near = |max: Held| {
-            let difference = wanted.minus(max).plus(max.minus(wanted));
-            difference.fits(wanted.half().half())
+    /// The number of a queue's entries that may be removed when their room is needed. With
+    /// `reject`, a queue keeps all that it has accepted.
+    pub(crate) fn expired_excess(&self, owner: &QueueOwner) -> u32 {
+        let (Some((queue, head)), Some(mut excess)) =
+            (self.queue_and_head(owner), self.excesses.get(owner))
+        else {
+            return 0;
         };
-        (!self.excesses.max.is_some_and(is_near)).then(|| Extension::SetExcessMax(wanted).into())
-    }
-
-    /// The command that makes room for other messages, if the excess has more than twice the free
-    /// bytes. Abandoned queues give way first, and then the largest. With `reject`, a queue keeps
-    /// all that it has accepted.
-    #[doc(hidden)]
-    pub fn drop_excess_command(&self, free_bytes: u64) -> Option<Command> {
-        if self.excess().bytes / 2 <= free_bytes || self.queues.rejects() {
-            return None;
+        let (active_ms, is_offline) = self.activity(owner, &excess);
+        if self.queues.rejects()
+            || !(excess.is_used_up() || self.grace_clock().has_passed(active_ms))
+        {
+            return 0;
         }
-        let (owner, _) = self
-            .excesses
-            .iter()
-            .filter(|(owner, excess)| {
-                let may_drop =
-                    |queue: &Queue| queue.may_discard(queue.entries.len().saturating_sub(1));
-                excess.held.entries > 0 && self.queue_of(owner).is_some_and(may_drop)
+        if !self.takes_bursts(active_ms, is_offline) {
+            excess.exempt = 0;
+        }
+        (self.len_for_limit(owner, queue, &excess)).saturating_sub(head.limit)
+    }
+
+    /// The queues that `DropExcess` would shorten, with the number of their expired entries.
+    fn queues_with_expired_excess(&self) -> impl Iterator<Item = (&QueueOwner, &Queue, u32)> {
+        let candidates =
+            (!self.queues.rejects()).then(|| self.excesses.expired(self.grace_clock()));
+        candidates.into_iter().flatten().filter_map(|owner| {
+            let entries = self.expired_excess(owner);
+            let queue = self.queue_of(owner).filter(|_| entries > 0)?;
+            queue.excess_slots().next_back()?;
+            Some((owner, queue, entries))
+        })
+    }
+
+    #[doc(hidden)]
+    pub fn has_expired_excess(&self) -> bool {
+        self.queues_with_expired_excess().next().is_some()
+    }
+
+    /// The next commands that make room for other messages.
+    #[doc(hidden)]
+    pub fn drop_excess_commands(&self) -> Vec<Command> {
+        let mut batch = Held::default();
+        self.queues_with_expired_excess()
+            .map_while(|(owner, queue, entries)| {
+                let has_room = batch.fits(BATCH_MAX);
+                let average_bytes = queue.bytes() / queue.counted().max(1) as u64;
+                batch = batch.plus(Held {
+                    entries,
+                    bytes: average_bytes * u64::from(entries),
+                });
+                has_room.then_some(owner)
             })
-            .max_by_key(|(owner, excess)| {
-                let is_abandoned = self.idle_ms(owner, excess).0 >= self.grace_ms();
-                (is_abandoned, excess.held.bytes)
-            })?;
-        let drop = Extension::DropExcess {
-            owner: owner.clone(),
-        };
-        Some(
-            self.identity(owner.clone().into())?
-                .guard(drop, self.rules.version),
-        )
+            .filter_map(|owner| {
+                let drop = Extension::DropExcess {
+                    owner: owner.clone(),
+                };
+                let identity = self.identity(owner.clone().into())?;
+                Some(identity.guard(drop, self.rules.version))
+            })
+            .collect()
+    }
+
+    /// The command that tells the shard what the cluster lacks for new excess. `None` if it knows.
+    #[doc(hidden)]
+    pub fn shortage_command(&self, shortage: Option<Shortage>) -> Option<Command> {
+        (self.rules.has(since::GRACE_PERIODS) && self.excesses.shortage != shortage)
+            .then(|| Extension::SetShortage(shortage).into())
     }
 }

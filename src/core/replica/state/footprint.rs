@@ -35,7 +35,7 @@ impl State {
             subscriptions: self.waits.footprint + self.retained.cursors_footprint,
             wills: self.sessions.due_wills.footprint,
             retained: self.retained.footprint,
-            queues: self.queues.footprint() + self.groups.footprint,
+            queues: self.queues.footprint() + self.groups.footprint + self.excesses.footprint(),
             users: self.access.bytes() as u64,
             channels: self.channel_memory_bytes() + self.channels.staged.bytes as u64,
         };

@@ -4,7 +4,7 @@
 mod channels;
 mod digest;
 mod disk;
-mod excess;
+pub(super) mod excess;
 mod footprint;
 mod identity;
 pub(super) mod presence;

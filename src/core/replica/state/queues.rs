@@ -38,7 +38,7 @@ impl State {
     fn free_entries(&self, owner: &QueueOwner, held: u32) -> Option<usize> {
         let (queue, head) = self
             .queue_and_head(owner)
-            .filter(|_| !self.may_exceed_limit(owner))?;
+            .filter(|_| self.grace(owner).is_none())?;
         let limit = head
             .limit
             .saturating_add(held)

@@ -14,7 +14,7 @@ use crate::replica::outbox::{OutboxEvent, message_of_event_mut};
 use crate::replica::payloads::{PART_BYTES, PAYLOAD_MISSING};
 use crate::replica::presence::Versions;
 use crate::replica::queues::{
-    Group, NO_MESSAGE, Queue, QueueEntry, QueueHead, SEQ_MAX, Slot, decode_entry,
+    Excess, Group, NO_MESSAGE, Queue, QueueEntry, QueueHead, SEQ_MAX, Slot, decode_entry,
 };
 use crate::replica::records::{
     ConsumerRecord, PayloadId, QueueOwner, Record, RecordError, RecordKey, Reference, SUMMARY,
@@ -248,7 +248,8 @@ impl State {
             }
             RecordKey::Rules => self.rules = decode(key, value)?,
             RecordKey::ExcessMax => self.excesses.max = Some(decode(key, value)?),
-            RecordKey::Excess(owner) => self.excesses.load(owner, decode(key, value)?),
+            RecordKey::Shortage => self.excesses.shortage = Some(decode(key, value)?),
+            RecordKey::Excess(owner) => self.excesses.load(&owner, Excess::decode(key, value)?),
             RecordKey::Session(client) => {
                 let (lifetime, value) = Lifetime::split(key, value)?;
                 let (session, layout, stamp) = decode_session(key, value)?;
@@ -542,7 +543,8 @@ impl State {
             RecordKey::ChecksAllWills => self.sessions.due_wills.checks_all.then(|| encode(&())),
             RecordKey::Rules => self.rules.stored().map(encode),
             RecordKey::ExcessMax => self.excesses.max.as_ref().map(encode),
-            RecordKey::Excess(owner) => self.excesses.get(owner).as_ref().map(encode),
+            RecordKey::Shortage => self.excesses.shortage.as_ref().map(encode),
+            RecordKey::Excess(owner) => self.excesses.get(owner).as_ref().map(Excess::encode),
             RecordKey::Session(client) => {
                 self.sessions.table.stored(client).and_then(Stored::encode)
             }

@@ -155,6 +155,7 @@ impl State {
                 | RecordKey::DueWill(_)
                 | RecordKey::ChecksAllWills
                 | RecordKey::ExcessMax
+                | RecordKey::Shortage
                 | RecordKey::Excess(_)
                 | RecordKey::Limits
                 | RecordKey::Channel(_)

@@ -10,14 +10,13 @@ use super::memory::Memory;
 use super::resources::Resources;
 use super::{NodeSettings, ServerContext};
 use crate::actor::flow::broadcasts::Broadcasts;
+use crate::actor::flow::excess_room::RoomSamples;
 use crate::actor::flow::memory_room::MemoryRoom;
 use crate::actor::flow::receiver_window::{ReceiverWindows, Usage};
 use crate::actor::flow::tenant_pending::TenantPending;
 use crate::actor::mailbox::inbox::InboxPressure;
 use crate::cluster::Cluster;
 use crate::mqtt::GroupId;
-use crate::replica::footprint::ENTRY_BYTES;
-use crate::replica::session::Held;
 use crate::telemetry::Metrics;
 
 /// Reads pause when more items than this wait for one arbiter, or more than its share.
@@ -33,6 +32,7 @@ pub(crate) struct NodeLimits {
     resources: Resources,
     memory: Memory,
     memory_room: MemoryRoom,
+    pub(crate) excess_room: RoomSamples,
     pub(crate) broadcasts: Arc<Broadcasts>,
     pub(crate) windows: ReceiverWindows,
     pub(crate) tenant_pending: TenantPending,
@@ -47,6 +47,7 @@ impl NodeLimits {
             resources,
             memory: Memory::new(settings, &resources),
             memory_room: MemoryRoom::new(metrics.memory.refusals_total.clone()),
+            excess_room: RoomSamples::default(),
             broadcasts: Arc::default(),
             windows: ReceiverWindows::default(),
             tenant_pending: TenantPending::default(),
@@ -125,29 +126,8 @@ impl ServerContext {
             cluster
                 .local_shards()
                 .iter()
-                // Excess gives way to other messages.
-                .map(|shard| shard.stored_bytes().saturating_sub(shard.excess_bytes()))
+                .map(|shard| shard.stored_bytes())
                 .sum()
-        })
-    }
-
-    /// What stored queues can still take beyond their limits in messages, before the cluster would
-    /// refuse messages or run short of memory. `None` until the disks have been sampled.
-    pub(crate) fn free_space(&self) -> Option<Held> {
-        let shards = self.cluster()?.local_shards();
-        let resources = self.resources();
-        let stored: u64 = shards.iter().map(|shard| shard.stored_bytes()).sum();
-        let in_memory = self.memory_room().queue_room_bytes();
-        let on_disk = match self.disk.free_bytes()? {
-            u64::MAX => in_memory,
-            bytes => bytes,
-        };
-        let below_limit = resources
-            .stored_max_bytes
-            .map_or(u64::MAX, |max| max.saturating_sub(stored));
-        Some(Held {
-            entries: u32::try_from(in_memory / ENTRY_BYTES).unwrap_or(u32::MAX),
-            bytes: on_disk.min(below_limit),
         })
     }
 

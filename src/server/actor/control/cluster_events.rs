@@ -16,7 +16,6 @@ use crate::actor::{publish, shared};
 use crate::cluster::{Hooks, PeerMessage};
 use crate::mqtt::{Delivery, QoS, ReasonCode, Source};
 use crate::replica::access::{self, AccessChanges};
-use crate::replica::session::Held;
 use crate::replica::{
     ConnectionRef, Event, NodeId, QueueEvent, ShardId, State, StoredLimits, Subject, consumer,
 };
@@ -418,8 +417,8 @@ impl Hooks for NodeHooks {
         Some(self.0.resources().grace_period_s)
     }
 
-    fn free_space(&self) -> Option<Held> {
-        self.0.free_space()
+    fn excess_room(&self) -> Option<crate::cluster::ExcessRoom> {
+        self.0.limits.excess_room.room()
     }
 
     fn applied_through(&self, index: u64, events: &[Event]) {

@@ -6,6 +6,8 @@ mod cluster_budget;
 pub mod credits;
 pub mod disk_budget;
 #[doc(hidden)]
+pub mod excess_room;
+#[doc(hidden)]
 pub mod flush_time;
 pub mod load;
 pub mod loop_lag;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::sync::{Notify, Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep, timeout};
-use troupemq_core::backpressure::{Failure, Next, Reading, Request, Sample, Status};
+use troupemq_core::backpressure::{Failure, Next, Reading, Request, Sample, Silence, Status};
 
 use super::probe::{self, Probed, Watched};
 use super::releases;
@@ -37,6 +37,7 @@ pub(super) async fn run(node: Arc<ServerContext>, receiver: Watched, wanted: Arc
         series: None,
     };
     let mut paused = Duration::ZERO;
+    let mut silence = Silence::default();
     releases::listen(&node);
     loop {
         let (seen, via_outbox) = usage.begin_reading();
@@ -55,13 +56,21 @@ pub(super) async fn run(node: Arc<ServerContext>, receiver: Watched, wanted: Arc
         let Some(plan) = windows.plan(usage, request) else {
             return;
         };
+        let mut is_unpaced = false;
         let reading = match probe::read(&node, &receiver, plan, via_outbox).await {
             Probed::Gone => return windows.stop(usage),
             Probed::Reading(QueueReading {
-                fill,
+                mut fill,
                 messages,
                 position,
             }) => {
+                if silence.observe(position, started.elapsed())
+                    && fill > windows.window().monitored()
+                    && let Some(reading) = probe::stored_for_silent(&node, &receiver)
+                {
+                    is_unpaced = reading.fill < fill;
+                    fill = reading.fill;
+                }
                 let discards_beyond = if plan.needs_limit {
                     probe::discards_beyond(&node, &receiver)
                 } else {
@@ -103,11 +112,11 @@ pub(super) async fn run(node: Arc<ServerContext>, receiver: Watched, wanted: Arc
         }
         paused = match decision.next {
             Next::Stop => return,
-            Next::Sleep(pause) => {
+            Next::Sleep(pause) if !is_unpaced => {
                 sleep(pause).await;
                 pause
             }
-            Next::Idle(pause) => {
+            Next::Sleep(pause) | Next::Idle(pause) => {
                 let since = Instant::now();
                 let _ = timeout(pause, wanted.notified()).await;
                 since.elapsed()

@@ -238,6 +238,15 @@ fn last_event_for(
 
 /// Reads a replicated queue from the local replica. Returns `None` if the receiver has none.
 pub(super) fn stored(node: &ServerContext, receiver: &Watched) -> Option<QueueReading> {
+    read_stored(node, receiver, false)
+}
+
+/// Like `stored`, for a receiver that is not finishing any messages.
+pub(super) fn stored_for_silent(node: &ServerContext, receiver: &Watched) -> Option<QueueReading> {
+    read_stored(node, receiver, true)
+}
+
+fn read_stored(node: &ServerContext, receiver: &Watched, is_silent: bool) -> Option<QueueReading> {
     let bytes_max = node.resources().queue_max_bytes;
     let owner = receiver.owner();
     let reading =
@@ -246,17 +255,21 @@ pub(super) fn stored(node: &ServerContext, receiver: &Watched) -> Option<QueueRe
                 .unwrap_or(u32::MAX)
                 .saturating_sub(queue.retained_count + held.entries)
                 .saturating_sub(state.exempt_entries(&owner));
-            // Publishers do not wait while a subscriber works off the backlog of its grace period.
-            let fill = match state.catching_up(&owner) {
-                Some((excess, max)) => fraction(u64::from(excess.entries) + 1, max.entries.into())
-                    .max(fraction(excess.bytes + 1, max.bytes)),
+            let grace = state.grace(&owner);
+            let counted = match grace {
+                None => messages,
                 // A hung member's backlog is exempted in steps, for which publishers would wait.
-                None if held.entries >= head.limit && state.may_exceed_limit(&owner) => 0,
-                None if uncounted > 0 && state.may_exceed_limit(&owner) => {
-                    fraction(messages.saturating_sub(uncounted).into(), head.limit.into())
-                }
-                None => fraction(messages.into(), head.limit.into()),
+                Some(grace) if held.entries >= head.limit && grace.can_grow => 0,
+                Some(grace) => messages.saturating_sub(grace.beyond_limit.max(uncounted)),
             };
+            let mut fill = fraction(counted.into(), head.limit.into());
+            // Publishers do not wait for a queue that takes the message anyway, if its subscriber
+            // hangs or works off a backlog. Its monitor stays, and notices when that ends.
+            if grace.is_some_and(|it| it.can_grow && (it.is_recovering || is_silent))
+                && !node.limits.excess_room.is_scarce()
+            {
+                fill = fill.min(node.limits.windows.window().monitored());
+            }
             let fill = fill.max(fraction(queue.bytes() - held.bytes, bytes_max));
             QueueReading {
                 fill,
@@ -325,7 +338,10 @@ pub(super) fn discards_beyond(node: &ServerContext, receiver: &Watched) -> Optio
             Watched::Client(route) => &state.stored_session(&route.client)?.queue_head,
             Watched::Group(group, _) => &state.group(group)?.queue_head,
         };
-        (!state.may_exceed_limit(&receiver.owner())).then_some((head.limit, head.discard_oldest))
+        state
+            .grace(&receiver.owner())
+            .is_none()
+            .then_some((head.limit, head.discard_oldest))
     };
     let (limit, discards_oldest) = match receiver.shard(node) {
         Some(shard) => node.cluster()?.read(shard, head)??,

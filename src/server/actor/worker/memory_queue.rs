@@ -16,6 +16,7 @@ use crate::queue::{ClientQueue, End, Pop, Push, QueueLimits};
 use crate::session::LazyBox;
 use crate::signal::DropReason;
 use crate::signal::namespace::{Namespace, is_in_namespace};
+use crate::signal::shortage::Shortage;
 use crate::telemetry::RateLimited;
 
 use super::hub::Local;
@@ -88,7 +89,7 @@ impl MemoryQueue {
     ) -> bool {
         let size = delivery.message.size_bytes();
         if !self.make_room(local, &delivery, size, receiving, &dropped) {
-            dropped(&delivery, reason_for(&delivery));
+            drop_for_bytes(*delivery, &dropped);
             return false;
         }
         let qos0_before = self.queue.qos0_bytes();
@@ -206,7 +207,7 @@ impl MemoryQueue {
             };
             let Some(oldest) = oldest else { return false };
             to_free = to_free.saturating_sub(oldest.message.size_bytes());
-            dropped(&oldest, DropReason::ClientMessageQueueFull);
+            drop_for_bytes(*oldest, dropped);
         }
         true
     }
@@ -321,7 +322,7 @@ impl MemoryQueue {
                 .take(local, QoS::AtMostOnce, end)
                 .or_else(|| self.take(local, QoS::AtLeastOnce, end))
         {
-            dropped(&lost, reason_for(&lost));
+            drop_for_bytes(*lost, &dropped);
         }
     }
 
@@ -502,13 +503,13 @@ fn is_burst(local: &Local, message: &Message) -> bool {
     }
 }
 
-/// The reason to report for a message that a byte limit refuses.
-fn reason_for(delivery: &Delivery) -> DropReason {
+/// Reports a message that a byte limit leaves no room for.
+fn drop_for_bytes(mut delivery: Delivery, dropped: &impl Fn(&Delivery, DropReason)) {
     if delivery.qos == QoS::AtMostOnce {
-        DropReason::Qos0MemoryExceeded
-    } else {
-        DropReason::ClientMessageQueueFull
+        return dropped(&delivery, DropReason::Qos0MemoryExceeded);
     }
+    delivery.message = Shortage::QueueMemory.mark(&delivery.message);
+    dropped(&delivery, DropReason::ClientMessageQueueFull);
 }
 
 #[cfg(test)]

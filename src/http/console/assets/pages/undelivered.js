@@ -29,7 +29,7 @@ const EXCERPT_BYTES = 256;
 /** @type {Record<string, string>} */
 const ADVICE = {
   "Client Message Queue Full":
-    "The receiver is offline or too slow. Bring it back, or raise mqtt/queued-messages/max-queue-size.",
+    "The receiver is offline or too slow. Bring it back, or raise max-queue-size. If a message has the property troupemq-drop-detail, that names another limit.",
   "QoS 0 Memory Exceeded":
     "Slow receivers have used up the memory for QoS 0 messages. Look for full queues under Clients.",
   "QoS 0 Channel Not Writable":
@@ -39,7 +39,11 @@ const ADVICE = {
   "Retained Message Limit Reached":
     "The message was not retained. Delete retained messages, or raise their limits.",
   "Memory Full": "Delete abandoned sessions or retained messages, or give the nodes more memory.",
-  "Disk Full": "The message was not retained. Drain the queues, or enlarge the volumes.",
+  "Disk Full": "Drain the queues, delete abandoned sessions, or enlarge the volumes.",
+  "Stored Bytes Limit Reached":
+    "Drain the queues, delete abandoned sessions, or raise resources/stored-max-bytes.",
+  "Grace Period Ended":
+    "The receiver was away or slow for longer than its grace period, and the cluster needed the room. Delete its session if it is abandoned.",
   "Shared Subscription Ended":
     "Its last member left. Use persistent sessions, or declare the shared subscription.",
   "Session Expired": "The client was offline for longer than its Session Expiry Interval.",

@@ -140,12 +140,10 @@ impl MemoryRoom {
             .with_reports(|all| Some(all.iter().find(|(id, _)| *id == node)?.1))
     }
 
-    /// What queues can still take by the count, on the fullest node. The measured use is left out,
-    /// because a short peak must not cause drops.
-    pub(crate) fn queue_room_bytes(&self) -> u64 {
+    /// The last samples of this node and its live peers.
+    pub(super) fn statuses(&self) -> Vec<MemoryStatus> {
         self.budget
-            .with_reports(|all| all.iter().map(|(_, it)| it.queue_room_bytes()).min())
-            .unwrap_or(u64::MAX)
+            .with_reports(|all| all.iter().map(|(_, status)| *status).collect())
     }
 
     pub(crate) fn set_peer_status(&self, peer: NodeId, status: MemoryStatus, mono_ms: u64) {

@@ -140,7 +140,7 @@ impl MemoryStatus {
     }
 
     /// Queues always get a sixteenth of the memory, so that other items cannot stop messages.
-    pub(super) fn queue_room_bytes(&self) -> u64 {
+    pub(crate) fn queue_room_bytes(&self) -> u64 {
         let queued = self.stored.queues + self.stored.channels;
         let guaranteed = (self.limit_bytes / 16).saturating_sub(queued);
         self.growth_room_bytes().max(guaranteed)

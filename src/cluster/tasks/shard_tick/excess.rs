@@ -1,0 +1,50 @@
+//! The leader's commands for the queues that exceed their limits in messages.
+//!
+//! When room gets short, expired excess goes first. New excess stops only when none of that is
+//! left, so abandoned sessions never take the grace period from others. If publishers are faster
+//! than the removal, admission slows and refuses them, which loses nothing.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+use super::outage::Outage;
+use super::{EXPIRE_OUTBOX_FRACTION, InFlight, submit};
+use crate::replica::Command;
+use crate::shard::Shard;
+use crate::state::ClusterState;
+
+/// Tells the shard whether the cluster has room for new excess.
+pub(super) fn set_shortage(
+    node: &Arc<ClusterState>,
+    shard: &Arc<Shard>,
+    in_flight: &Arc<Mutex<InFlight>>,
+) {
+    let Some(room) = node.hooks.excess_room() else {
+        return;
+    };
+    let can_make_room = || (node.shards.iter()).any(|it| it.state.read().has_expired_excess());
+    let shortage = room.shortage.filter(|_| !can_make_room());
+    let command = shard.state.read().shortage_command(shortage);
+    if let Some(command) = command
+        && !std::mem::replace(&mut in_flight.lock().shortage, true)
+    {
+        submit(node, shard, command, in_flight, |in_flight| {
+            in_flight.shortage = false
+        });
+    }
+}
+
+/// The next commands that free room for other data. Their reports are paced like those of expiry.
+pub(super) fn drop_commands(node: &ClusterState, shard: &Shard, outage: &Outage) -> Vec<Command> {
+    let is_needed = node.hooks.excess_room().is_some_and(|room| room.is_needed);
+    if !is_needed || shard.outbox_bytes() >= shard.outbox_bytes_max() / EXPIRE_OUTBOX_FRACTION {
+        return Vec::new();
+    }
+    let commands = shard.state.read().drop_excess_commands();
+    // An outage does not count towards a grace period.
+    if !commands.is_empty() && outage.delays_expiry(node, shard) {
+        return Vec::new();
+    }
+    commands
+}
