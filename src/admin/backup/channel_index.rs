@@ -36,7 +36,7 @@ impl ChannelIndex {
 
     /// Insert the events of a store in order.
     pub(super) fn insert(&mut self, content: &Content, at_ms: u64) {
-        let key = self.key(content, at_ms);
+        let key = self.key_of(content)(at_ms);
         let may_be_earlier = self.is_store && self.last_at_ms.replace(at_ms) == Some(at_ms);
         let counts = if may_be_earlier {
             &mut self.at_latest
@@ -46,16 +46,19 @@ impl ChannelIndex {
         *counts.entry(key).or_default() += 1;
     }
 
-    /// Whether the channel holds the message. Each copy matches once.
-    pub(super) fn take(&mut self, content: &Content, at_ms: u64) -> bool {
-        let key = self.key(content, at_ms);
-        take_first(&mut self.exact, key, key)
-            || take_first(&mut self.at_latest, key, (key.0, u64::MAX))
+    /// Whether the channel holds the message at one of these times. Each copy matches once.
+    pub(super) fn take(
+        &mut self,
+        content: &Content,
+        times: impl Iterator<Item = u64> + Clone,
+    ) -> bool {
+        let mut keys = times.map(self.key_of(content));
+        (keys.clone()).any(|key| take_first(&mut self.exact, key, key))
+            || keys.any(|key| take_first(&mut self.at_latest, key, (key.0, u64::MAX)))
     }
 
-    /// The broker's own ids are 128 random bits. They need no time, which a corrected clock
-    /// changes.
-    fn key(&self, content: &Content, at_ms: u64) -> Key {
+    /// Gives the key for a time. The broker's own ids are 128 random bits, and need no time.
+    fn key_of(&self, content: &Content) -> impl Fn(u64) -> Key + Copy + use<> {
         let Content {
             id,
             client_id,
@@ -64,10 +67,8 @@ impl ChannelIndex {
             body,
         } = content;
         let is_unique = id.len() == 32 && id.bytes().all(|byte| byte.is_ascii_hexdigit());
-        (
-            self.hasher.hash_one((id, client_id, metadata, tags, body)),
-            if is_unique { 0 } else { at_ms },
-        )
+        let hash = self.hasher.hash_one((id, client_id, metadata, tags, body));
+        move |at_ms| (hash, if is_unique { 0 } else { at_ms })
     }
 }
 
@@ -84,6 +85,8 @@ fn take_first(counts: &mut BTreeMap<Key, u32>, from: Key, through: Key) -> bool 
 
 #[cfg(test)]
 mod tests {
+    use std::iter::once;
+
     use super::*;
 
     fn content(id: &str) -> Content {
@@ -100,7 +103,7 @@ mod tests {
             let mut index = ChannelIndex::new(pattern);
             index.insert(&content("1"), 20);
             assert_eq!(
-                [10, 20, 20].map(|at_ms| index.take(&content("1"), at_ms)),
+                [10, 20, 20].map(|at_ms| index.take(&content("1"), once(at_ms))),
                 [false, true, false]
             );
         }
@@ -112,7 +115,7 @@ mod tests {
         index.insert(&content("new"), 20);
         index.insert(&content("old"), 20);
         assert_eq!(
-            [30, 10, 10].map(|at_ms| index.take(&content("old"), at_ms)),
+            [30, 10, 10].map(|at_ms| index.take(&content("old"), once(at_ms))),
             [false, true, false]
         );
     }
@@ -122,6 +125,6 @@ mod tests {
         let mut index = ChannelIndex::new(Pattern::Queues);
         let generated = content(&"a1".repeat(16));
         index.insert(&generated, 20);
-        assert!(index.take(&generated, 900));
+        assert!(index.take(&generated, once(900)));
     }
 }

@@ -24,6 +24,7 @@ use super::error::BackupError;
 use super::job::Job;
 use super::model::{ItemKind, LeftOutReason};
 use super::report::Verdict;
+use super::skews::Skews;
 
 const IN_FLIGHT_MAX: usize = 256;
 const IN_FLIGHT_BYTES_MAX: usize = 1024 * 1024;
@@ -80,6 +81,7 @@ impl ChannelImport {
     pub(super) fn add_message(
         &mut self,
         job: &Job,
+        skews: &Skews,
         key: ChannelKey,
         mut message: Box<BackupMessage>,
     ) -> Result<(), BackupError> {
@@ -91,23 +93,18 @@ impl ChannelImport {
         {
             self.current = Some((key.clone(), Target::read(job, shard, &key)?));
         }
-        let skew_ms = job
-            .cluster
-            .local_shards()
-            .get(usize::from(shard.0))
-            .map_or(0, |shard| shard.clock.skew_ms());
-        shift_header(&mut message.header, skew_ms);
-        let now_ms = wall_ms().saturating_add_signed(skew_ms);
-        let (verdict, is_imported) = match self
-            .current
-            .as_mut()
-            .and_then(|(_, target)| target.as_mut())
-        {
+        let mut target = self.current.as_mut().and_then(|(_, it)| it.as_mut());
+        let times = skews.stored_times(message.header.at_ms);
+        let is_present =
+            (target.as_mut()).is_some_and(|it| it.before.take(&message.content, times));
+        shift_header(&mut message.header, skews.own_ms);
+        let now_ms = wall_ms().saturating_add_signed(skews.own_ms);
+        let (verdict, is_imported) = match target {
             None => (Verdict::LeftOut(LeftOutReason::ChannelDeleted), false),
             Some(target) if key.pattern == Pattern::Store => {
-                target.admit_event(&mut message, now_ms)
+                target.admit_event(&mut message, is_present, now_ms)
             }
-            Some(target) => target.admit_queued(&mut message, now_ms),
+            Some(target) => target.admit_queued(&mut message, is_present, now_ms),
         };
         if is_imported {
             self.push(
@@ -212,13 +209,18 @@ impl Target {
     }
 
     /// Returns the event's verdict, and whether to import it.
-    fn admit_event(&mut self, event: &mut BackupMessage, now_ms: u64) -> (Verdict, bool) {
+    fn admit_event(
+        &mut self,
+        event: &mut BackupMessage,
+        is_present: bool,
+        now_ms: u64,
+    ) -> (Verdict, bool) {
         let Retention {
             age_s,
             messages,
             bytes,
         } = self.retention;
-        if self.before.take(&event.content, event.header.at_ms) {
+        if is_present {
             return (Verdict::Skipped, false);
         }
         if age_s > 0
@@ -245,9 +247,13 @@ impl Target {
     }
 
     /// Like `admit_event`, for a queue.
-    fn admit_queued(&mut self, message: &mut BackupMessage, now_ms: u64) -> (Verdict, bool) {
+    fn admit_queued(
+        &mut self,
+        message: &mut BackupMessage,
+        is_present: bool,
+        now_ms: u64,
+    ) -> (Verdict, bool) {
         let header = &mut message.header;
-        let is_present = self.before.take(&message.content, header.at_ms);
         let is_delayed = header.sequence == 0;
         if !is_delayed
             && (!self.reserved.contains(&header.sequence)

@@ -16,6 +16,7 @@ use super::error::BackupError;
 use super::file::{Summary, Writer};
 use super::job::{Job, Retries};
 use super::model::BackupPhase;
+use super::skews::Skews;
 use super::space::STEP_BYTES;
 use super::{access, positions};
 
@@ -45,6 +46,8 @@ pub(super) fn run(
     let mut readers = PositionExporter::default();
     let mut allowed_bytes = 0;
     for (shard, mut records) in (0..).map(ShardId).zip(shards) {
+        let skew_ms = cut.to_wall_ms(shard).saturating_neg();
+        job.block_on(Skews::record(job, shard, skew_ms))??;
         exporter.begin_shard(shard, &mut items);
         while let Some(chunk) = job.block_on(records.next())?? {
             for (key, value) in chunk {

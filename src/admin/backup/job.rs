@@ -107,6 +107,12 @@ impl Job {
         self.cluster.read(shard, read).ok_or(BackupError::Replicas)
     }
 
+    /// The shard's time minus this node's wall clock.
+    pub(super) fn skew_ms(&self, shard: ShardId) -> i64 {
+        let shard = self.cluster.local_shards().get(usize::from(shard.0));
+        shard.map_or(0, |shard| shard.clock.skew_ms())
+    }
+
     /// Submits a command, again if it was not applied or if applying it twice does no harm.
     pub(super) async fn submit(
         &self,
@@ -114,16 +120,29 @@ impl Job {
         command: &Command,
         everywhere: bool,
     ) -> Result<Outcome, BackupError> {
+        self.submit_with(shard, || command.clone(), everywhere)
+            .await
+    }
+
+    /// Like `submit`, with a new command for each attempt.
+    pub(super) async fn submit_with(
+        &self,
+        shard: ShardId,
+        command: impl Fn() -> Command,
+        everywhere: bool,
+    ) -> Result<Outcome, BackupError> {
         let retries = Retries::start();
         loop {
+            let command = command();
+            let is_idempotent = command.is_idempotent();
             let submitted = if everywhere {
-                self.cluster.submit_everywhere(shard, command.clone()).await
+                self.cluster.submit_everywhere(shard, command).await
             } else {
-                self.cluster.submit(shard, command.clone()).await
+                self.cluster.submit(shard, command).await
             };
             match submitted {
                 Ok(outcome) => return Ok(outcome),
-                Err(error @ SubmitError::Unknown) if !command.is_idempotent() => {
+                Err(error @ SubmitError::Unknown) if !is_idempotent => {
                     return Err(error.into());
                 }
                 Err(SubmitError::Unavailable | SubmitError::Overloaded | SubmitError::Unknown) => {

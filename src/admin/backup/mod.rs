@@ -24,6 +24,7 @@ mod restore;
 pub(crate) mod routes;
 mod schedule;
 mod service;
+mod skews;
 mod source;
 mod space;
 

@@ -4,16 +4,18 @@ use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasher, RandomState};
 
 use troupemq_core::replica::backup::Owner;
+use troupemq_core::replica::time::shifted;
 use troupemq_core::replica::{QueueRead, ShardId};
 use troupemq_mqtt::Message;
 
 use super::error::BackupError;
 use super::job::Job;
+use super::skews::Skews;
 
 /// Entries read under the shard's lock at a time.
 const PAGE_ENTRIES: usize = 64;
 
-/// A multiset of message hashes. It takes about 32 bytes per queued message.
+/// A multiset of the hashes of messages with their shard times. It takes about 32 bytes per queued message.
 #[derive(Default)]
 pub(super) struct Queued {
     hasher: RandomState,
@@ -28,11 +30,13 @@ impl Queued {
         let mut queued = Self::default();
         let mut after = 0;
         loop {
-            let page = job.read(shard, |state| match owner {
-                Owner::Session(client) => state.read_queue(client, after, PAGE_ENTRIES),
-                Owner::Group(group) => state.read_group_queue(group, after, PAGE_ENTRIES),
-            });
-            let QueueRead { found, fetch, .. } = page?;
+            let (QueueRead { found, fetch, .. }, skew_ms) = job.read(shard, |state| {
+                let page = match owner {
+                    Owner::Session(client) => state.read_queue(client, after, PAGE_ENTRIES),
+                    Owner::Group(group) => state.read_group_queue(group, after, PAGE_ENTRIES),
+                };
+                (page, state.local_skew_ms())
+            })?;
             let Some(first) = found.first().map(|first| first.seq) else {
                 return Ok(queued);
             };
@@ -48,7 +52,8 @@ impl Queued {
                     .map(|entry| entry.seq),
             );
             for message in entries.iter().filter_map(|entry| entry.message.as_ref()) {
-                let hash = queued.hash(message);
+                let stored_ms = shifted(message, skew_ms).received_at_ms;
+                let hash = queued.hasher.hash_one((queued.content(message), stored_ms));
                 *queued.counts.entry(hash).or_default() += 1;
             }
         }
@@ -63,19 +68,22 @@ impl Queued {
     }
 
     /// Whether the queue holds the message. Each queued copy matches once.
-    pub(super) fn take(&mut self, message: &Message) -> bool {
+    pub(super) fn take(&mut self, message: &Message, skews: &Skews) -> bool {
         if self.counts.is_empty() {
             return false;
         }
-        let hash = self.hash(message);
-        self.counts
-            .get_mut(&hash)
-            .filter(|count| **count > 0)
-            .map(|count| *count -= 1)
-            .is_some()
+        let content = self.content(message);
+        skews.stored_times_of(message).any(|stored_ms| {
+            self.counts
+                .get_mut(&self.hasher.hash_one((content, stored_ms)))
+                .filter(|count| **count > 0)
+                .map(|count| *count -= 1)
+                .is_some()
+        })
     }
 
-    fn hash(&self, message: &Message) -> u64 {
+    /// The hash of a message without its time.
+    fn content(&self, message: &Message) -> u64 {
         let properties = (
             &message.content_type,
             &message.response_topic,
@@ -85,7 +93,6 @@ impl Queued {
         self.hasher.hash_one((
             &message.topic,
             &message.payload,
-            message.received_at_ms,
             message.publisher(),
             properties,
         ))

@@ -17,6 +17,7 @@ use troupemq_core::replica::backup::{
 use troupemq_core::replica::channel::{BackupPosition, Reader};
 use troupemq_core::replica::command::{SubscriptionRecord, WillRecord};
 use troupemq_core::replica::session::{QueueEntry, StoredSession};
+use troupemq_core::replica::time::shifted;
 use troupemq_core::replica::{Command, Outcome, ShardId, State, consumer, footprint, since};
 use troupemq_core::signal::ConnectionFacts;
 use troupemq_mqtt::{GroupId, Message, ReasonCode};
@@ -30,6 +31,7 @@ use super::model::{BackupPhase, ItemKind, LeftOutReason};
 use super::positions::{self, Stores};
 use super::queued::Queued;
 use super::report::Verdict;
+use super::skews::Skews;
 
 /// Limits of one command. A larger message gets a command of its own.
 const COMMAND_STEPS_MAX: usize = 512;
@@ -57,8 +59,13 @@ pub(super) async fn run(
 ) -> Result<(), BackupError> {
     job.catch_up().await?;
     job.advance(BackupPhase::Restoring, 0.0)?;
+    let mut skews = Vec::new();
+    for shard in (0..job.cluster.shards()).map(ShardId) {
+        skews.push(Skews::record(job, shard, job.skew_ms(shard)).await?);
+    }
     let mut restorer = Restorer {
         job,
+        skews,
         source,
         is_repeated,
         batches: (0..job.cluster.shards())
@@ -95,6 +102,8 @@ struct Restorer<'a, S> {
     job: &'a Job,
     source: &'a S,
     is_repeated: bool,
+    /// Of each shard.
+    skews: Vec<Skews>,
     /// The next command of each shard.
     batches: Vec<Batch>,
     /// By client id. A hash table would need three times its size while it grows.
@@ -243,7 +252,8 @@ impl<S: Source> Restorer<'_, S> {
             Item::Shared(_) => return Ok(()),
             Item::Channel(channel) => return self.channels.add_channel(self.job, channel),
             Item::ChannelMessage { key, message } => {
-                return self.channels.add_message(self.job, key, message);
+                let skews = &self.skews[usize::from(key.shard(self.job.cluster.shards()).0)];
+                return self.channels.add_message(self.job, skews, key, message);
             }
             Item::Session(session) => (
                 ItemKind::Session,
@@ -490,8 +500,9 @@ impl<S: Source> Restorer<'_, S> {
             .as_ref()
             .map(|held| self.complete(held))
             .transpose()?;
+        let skews = self.skews_of(&item.owner.key());
         let is_skipped = match &message {
-            Some(message) => queue.before.take(message) || message.is_expired(wall_ms()),
+            Some(message) => queue.before.take(message, skews) || message.is_expired(wall_ms()),
             None => queue.before.awaits_pubcomp(item.seq),
         };
         let plan = match (&item.owner, message) {
@@ -613,21 +624,26 @@ impl<S: Source> Restorer<'_, S> {
     }
 
     fn retained(&self, message: Arc<Message>) -> Result<Plan, BackupError> {
-        Ok(
-            match self.read(&message.topic, |state| retained(state, &message.topic))? {
-                _ if message.is_expired(wall_ms()) => Plan::Decided(Verdict::Skipped),
-                // The backups of older releases have them.
-                _ if is_statistic(&message.topic) => Plan::Decided(Verdict::Skipped),
-                Some(present) if present.received_at_ms >= message.received_at_ms => {
-                    Plan::Decided(if has_same_content(&present, &message) {
-                        Verdict::Skipped
-                    } else {
-                        SUPERSEDED
-                    })
-                }
-                Some(_) | None => Plan::Apply(Step::Retained(message)),
-            },
-        )
+        let read = |state: &State| (retained(state, &message.topic), state.local_skew_ms());
+        let (present, skew_ms) = self.read(&message.topic, read)?;
+        let is_not_older = |present: &Arc<Message>| {
+            let stored_ms = shifted(present, skew_ms).received_at_ms;
+            let mut times = self.skews_of(&message.topic).stored_times_of(&message);
+            present.received_at_ms >= message.received_at_ms || times.any(|at| at == stored_ms)
+        };
+        Ok(match present {
+            _ if message.is_expired(wall_ms()) => Plan::Decided(Verdict::Skipped),
+            // The backups of older releases have them.
+            _ if is_statistic(&message.topic) => Plan::Decided(Verdict::Skipped),
+            Some(present) if is_not_older(&present) => {
+                Plan::Decided(if has_same_content(&present, &message) {
+                    Verdict::Skipped
+                } else {
+                    SUPERSEDED
+                })
+            }
+            Some(_) | None => Plan::Apply(Step::Retained(message)),
+        })
     }
 
     /// A session that the cluster already had belongs to a later connection, which has cancelled or
@@ -678,6 +694,10 @@ impl<S: Source> Restorer<'_, S> {
 
     fn read<T>(&self, key: &str, read: impl FnOnce(&State) -> T) -> Result<T, BackupError> {
         self.job.read(self.job.node.shard_of(key), read)
+    }
+
+    fn skews_of(&self, key: &str) -> &Skews {
+        &self.skews[usize::from(self.job.node.shard_of(key).0)]
     }
 
     fn complete(&self, held: &Held) -> Result<Arc<Message>, BackupError> {
@@ -739,15 +759,14 @@ impl<S: Source> Restorer<'_, S> {
             discard_oldest: limits.discard_oldest,
             steps,
         };
-        if job
-            .submit(
-                shard,
-                &Command::Restore(Box::new(restore.clone())),
-                everywhere,
-            )
-            .await?
-            != Outcome::Done
-        {
+        let recorded_ms = self.skews[usize::from(shard.0)].own_ms;
+        let command = || {
+            let mut command = Command::Restore(Box::new(restore.clone()));
+            // The submission adds the node's present skew.
+            command.shift_messages(|| recorded_ms.saturating_sub(job.skew_ms(shard)));
+            command
+        };
+        if job.submit_with(shard, command, everywhere).await? != Outcome::Done {
             return Err(SubmitError::Unknown.into());
         }
         let verdicts: Vec<_> = job.read(shard, |state| {

@@ -104,21 +104,6 @@ fn seed_11028_still_reports_an_expired_message_without_its_topic() {
     );
 }
 
-/// A known limit. After overlapping restarts on slow links, a shard's time is 405 ms behind the
-/// wall clocks. A repeated restore then does not recognize the channel messages that it identifies
-/// by their time. Any change to the runs can make this seed pass without a fix.
-#[test]
-#[cfg_attr(not(tokio_unstable), ignore = "needs tokio's seeded RNG")]
-fn seed_11393_still_restores_a_message_twice_after_the_clock_skew_changed() {
-    let failure = run(11_393, &Options::default()).failure;
-    assert!(
-        failure
-            .as_ref()
-            .is_some_and(|it| it.contains(r#"(ChannelMessage, "queues/mail", "old 0") twice"#)),
-        "{failure:?}"
-    );
-}
-
 /// A scenario must expose each fault that it is aimed at with one of these seeds. Nearly every seed
 /// does, so a change to the broker that alters the runs does not hide a fault.
 const AIMED_SEEDS: std::ops::Range<u64> = 1..6;

@@ -184,7 +184,8 @@ impl Cut {
         }))
     }
 
-    pub(super) fn to_wall_ms(&self, shard: ShardId) -> i64 {
+    #[doc(hidden)]
+    pub fn to_wall_ms(&self, shard: ShardId) -> i64 {
         self.to_wall_ms
             .get(usize::from(shard.0))
             .copied()

@@ -34,6 +34,7 @@ const OUTAGE_MS: u64 = 900_000;
 /// The restoring node loses power once the queues, and once the store `history`, have more
 /// messages than this.
 const INTERRUPTED_AT: u64 = 100;
+const CLOCK_STEP_MS: i64 = 1_000;
 const PAUSE_MS: u64 = 3_000;
 const SEND_INTERVAL_MS: u64 = 250;
 
@@ -94,11 +95,13 @@ impl Restores {
         self.ledger.borrow_mut().report(now_ms, &mut world.oracle);
     }
 
-    /// Restores twice more. All faults must have ended.
+    /// Restores twice more, each time with another clock skew. All faults must have ended.
     pub fn finish(&mut self, world: &mut World) {
         world.until("the last restore", STEP_MS_MAX, |_| !self.task.is_running());
         for _ in 0..2 {
             let before = self.ledger.borrow().finished;
+            world.nodes[self.holder].jump(CLOCK_STEP_MS);
+            world.oracle.clock_stepped(world.now_ms);
             self.task = world.start_restore(self.holder, &self.backup, &self.ledger);
             world.until("a restore without faults", STEP_MS_MAX, |_| {
                 !self.task.is_running()
@@ -118,10 +121,8 @@ impl Restores {
 impl World {
     /// Takes the backup of another cluster. Call it before the nodes start.
     pub(super) fn prepare_restore(&mut self, seed: u64, options: &Options) -> Restores {
-        // A message with an id of its sender is recognized by its time, which a wrong clock
-        // changes.
         let workload = Workload {
-            has_generated_ids: seed.is_multiple_of(2) || self.plan.steps_clocks(),
+            has_generated_ids: seed.is_multiple_of(2),
             messages: self.rng.random_range(300..700),
         };
         let plan = Plan {
@@ -129,12 +130,6 @@ impl World {
             ..Plan::clone(&self.plan)
         };
         let mut source = Self::with_plan(seed, plan, options);
-        if !workload.has_generated_ids {
-            for node in self.nodes.iter_mut().chain(&mut source.nodes) {
-                node.drift_ppm = 0;
-                node.wall_ahead_ms = 0;
-            }
-        }
         let backup = source.take_backup(workload);
         if let Some(failure) = source.oracle.failure.take() {
             self.oracle.fail(format!("in the first cluster: {failure}"));

@@ -283,7 +283,11 @@ fn message(topic: &str, text: &str) -> Arc<Message> {
         response_topic: None,
         correlation_data: None,
         user_properties: Vec::new(),
-        message_expiry_interval: (text == EXPIRING).then_some(EXPIRY_S),
+        message_expiry_interval: match text {
+            EXPIRING => Some(EXPIRY_S),
+            // Only the time of a message that can expire depends on the clock skew.
+            _ => text.ends_with(['1', '5']).then_some(86_400),
+        },
         received_at_ms: wall_ms(),
         origin: Origin::Client("publisher".into()),
     })
