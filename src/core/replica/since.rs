@@ -143,3 +143,5 @@ pub const DATA_HISTORY: u16 = 9;
 pub(crate) const DISCONNECT_WAITS: u16 = 10;
 /// `Extension::SetShortage`, and grace periods that a subscriber can use up.
 pub const GRACE_PERIODS: u16 = 10;
+/// A shard records which entries are only assumed to have been sent, and lets those expire.
+pub const ASSUMED_SENT: u16 = 10;

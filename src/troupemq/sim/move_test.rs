@@ -2,7 +2,7 @@
 
 use crate::cluster::Protocol;
 use crate::mqtt::QoS;
-use crate::replica::ShardId;
+use crate::replica::{ShardId, since};
 
 use super::node::SHARDS;
 use super::oracle::Ending;
@@ -93,6 +93,44 @@ fn an_expired_message_is_not_resent_after_its_successor() {
         world.oracle.is_reported(expired, "all-2", false)
     });
     assert!(!has(&world, "all-2", expired));
+}
+
+/// Whether a message arrives that was queued after its subscriber's node froze, and has expired.
+/// The subscriber already has an earlier message, which expires too.
+fn gets_an_unsent_message_after_its_expiry(protocol: Protocol) -> bool {
+    let mut world = idle(1, protocol, |world| leader(world, 1));
+    let old = leader(&world, 0);
+    let new = leader(&world, 1);
+    move_to(&mut world, "all-2", old);
+    let sent = publish(&mut world, QoS::ExactlyOnce, Some(2));
+    run_until(&mut world, |world| has(world, "all-2", sent));
+    freeze(&mut world, old);
+    isolate(&mut world, old);
+    let [kept, unsent, last] =
+        [None, Some(2), None].map(|expiry_s| publish(&mut world, QoS::ExactlyOnce, expiry_s));
+    run_for(&mut world, 4_000);
+    move_to(&mut world, "all-2", new);
+    // A client at rest has freed all Packet Identifiers.
+    let subscriber = client(&world, "all-2");
+    run_until(&mut world, |world| {
+        has(world, "all-2", last)
+            && world.clients[subscriber].is_at_rest()
+            && (has(world, "all-2", unsent) || world.oracle.is_reported(unsent, "all-2", false))
+    });
+    assert!(has(&world, "all-2", kept));
+    has(&world, "all-2", unsent)
+}
+
+#[test]
+fn an_expired_message_that_a_lost_node_never_sent_does_not_arrive() {
+    let before = Protocol {
+        max: since::ASSUMED_SENT - 1,
+        ..Protocol::default()
+    };
+    assert_eq!(
+        [before, Protocol::default()].map(gets_an_unsent_message_after_its_expiry),
+        [true, false]
+    );
 }
 
 /// Whether a queued message expires when the leader of its shard restarts with a clock that is

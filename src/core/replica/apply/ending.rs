@@ -122,6 +122,10 @@ impl State {
         client: &ByteString,
         ending: &Ending,
     ) {
+        if self.rules.has(since::ASSUMED_SENT) {
+            self.sessions
+                .update_assumed_sent(client, ending.sent_seq, &mut self.dirty);
+        }
         let Some(ended) = self.sessions.end_connection(
             client,
             ending,

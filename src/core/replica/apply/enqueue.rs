@@ -202,6 +202,8 @@ impl State {
         connection: ConnectionRef,
         steps: &[(u64, QueueStep)],
     ) {
+        let (changed, expired) = self.sessions.release_expired(client, steps).unzip();
+        let steps = changed.as_deref().unwrap_or(steps);
         let Some(session) = self.sessions.table.current_mut(client, connection) else {
             return;
         };
@@ -210,7 +212,7 @@ impl State {
             scope.emit_queued(client);
         }
         let owner = QueueOwner::Session(client.clone());
-        let lost = self.queues.apply_steps(
+        let mut lost = self.queues.apply_steps(
             &mut session.queue,
             &owner,
             steps,
@@ -218,6 +220,8 @@ impl State {
             &mut self.dirty,
             &mut self.payloads,
         );
+        let expired = expired.into_iter().flatten();
+        lost.extend(expired.map(|slot| (slot, Loss::Expired)));
         self.note_progress(scope, &owner, steps);
         self.report_lost(scope, &owner, lost);
         for (seq, _) in steps {

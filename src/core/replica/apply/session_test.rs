@@ -1,10 +1,13 @@
 //! Tests of a session's stored window and its unconfirmed retained values.
 
-use crate::mqtt::ReasonCode;
+use crate::mqtt::{QoS, ReasonCode};
+use crate::replica::command::{QueueStep, Target};
 use crate::replica::records::{RecordKey, encode};
 use crate::replica::retained::UnconfirmedValue;
-use crate::replica::testing::{Bench, connect, disconnect, message, on};
-use crate::replica::{Command, ConnectCommand, Extension, Outcome};
+use crate::replica::testing::{
+    Bench, connect, disconnect, expiring, message, on, outbox_of, to_session,
+};
+use crate::replica::{Command, ConnectCommand, Extension, Outcome, since};
 
 fn persistent(client: &str, connection: u64) -> ConnectCommand {
     ConnectCommand {
@@ -116,4 +119,72 @@ fn the_encodings_are_fixed() {
         assert_eq!(Command::from(command).since(), 9);
     }
     assert_eq!(RecordKey::Unconfirmed("c".into()).encode(), b"\x1Cc");
+}
+
+/// Entry 1 is known to have been sent, and entries 2 to 5 were in the window of a lost connection.
+/// All have QoS 2, and all but entry 4 have expired.
+fn resumed_after_a_lost_connection(version: u16) -> Bench {
+    let mut bench = Bench::new();
+    let grace_s = 0;
+    bench.run(Extension::Configure { version, grace_s }.into());
+    bench.connect(persistent("c", 1));
+    for expiry_s in [Some(5), Some(5), Some(5), None, Some(5)] {
+        let mut target = to_session("c");
+        if let Target::Session { qos, .. } = &mut target {
+            *qos = QoS::ExactlyOnce;
+        }
+        bench.run(Command::Enqueue {
+            message: expiring("t", expiry_s, bench.now_ms),
+            targets: vec![target],
+        });
+    }
+    end_after_sending(&mut bench, 1, 1);
+    bench.connect(persistent("c", 2));
+    bench.connect(persistent("c", 3));
+    bench.pass(5_000);
+    bench
+}
+
+fn end_after_sending(bench: &mut Bench, connection: u64, seq: u64) {
+    let mut command = disconnect("c", on(1, 1, connection), false);
+    if let Command::Disconnect { sent_seq, .. } = &mut command {
+        *sent_seq = seq;
+    }
+    bench.run(command);
+}
+
+#[test]
+fn an_expired_message_that_is_only_assumed_sent_is_released_in_order_and_reported_once() {
+    let mut bench = resumed_after_a_lost_connection(since::ASSUMED_SENT);
+    let releasable = |bench: &Bench, seq| bench.reloaded().releasable("c", seq, 0, bench.now_ms);
+    assert_eq!(releasable(&bench, 1), None);
+    assert_eq!(releasable(&bench, 2), Some(Vec::new()));
+    let mut reports = Vec::new();
+    for (seq, step) in [
+        (1, QueueStep::Received),
+        (2, QueueStep::Expired),
+        (2, QueueStep::Expired),
+    ] {
+        let (_, events) = bench.run(Command::Acknowledge {
+            client: "c".into(),
+            connection: on(1, 1, 3),
+            steps: vec![(seq, step)],
+        });
+        reports.push(outbox_of(&events).len());
+    }
+    assert_eq!(reports, [0, 1, 0]);
+    assert!(bench.state.awaits_pubcomp("c", 2));
+    assert_eq!(releasable(&bench, 3), Some(vec![3]));
+
+    end_after_sending(&mut bench, 3, 3);
+    assert_eq!(releasable(&bench, 3), None);
+    assert_eq!(releasable(&bench, 5), Some(Vec::new()));
+    bench.pass(101_000);
+    assert_eq!(bench.reloaded().sessions.assumed_sent.0.len(), 0);
+}
+
+#[test]
+fn an_older_cluster_version_records_no_assumed_entries() {
+    let bench = resumed_after_a_lost_connection(since::ASSUMED_SENT - 1);
+    assert_eq!(bench.state.sessions.assumed_sent.0.len(), 0);
 }

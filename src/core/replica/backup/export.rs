@@ -207,6 +207,7 @@ impl<'a> Exporter<'a> {
             | RecordKey::Assigned(..)
             | RecordKey::Window(_)
             | RecordKey::Interrupted(_)
+            | RecordKey::AssumedSent(_)
             | RecordKey::Unconfirmed(_)
             | RecordKey::Held(_)
             | RecordKey::GroupEpoch(_)

@@ -87,6 +87,8 @@ pub(crate) enum RecordKey {
     CutOff(CutOffRecord),
     /// A session whose connection ended with its node; since cluster version 9.
     Interrupted(ByteString),
+    /// See `AssumedSent`; since cluster version 10.
+    AssumedSent(ByteString),
     Group(GroupId),
     Entry(QueueOwner, u64),
     /// The nodes that declare a shared subscription.
@@ -156,6 +158,7 @@ const HELD: u8 = 0x28;
 const GROUP_EPOCH: u8 = 0x29;
 const FIRST_GROUP_SEQ: u8 = 0x2A;
 const GROUP_EXCESS: u8 = 0x2B;
+const ASSUMED_SENT: u8 = 0x2F;
 const RETAINED: u8 = 0x30;
 const CLAIM: u8 = 0x31;
 const OUTBOX: u8 = 0x40;
@@ -247,6 +250,7 @@ impl RecordKey {
             Self::Assigned(client, seq) => joined(ASSIGNED, &[client.as_ref(), &seq.to_be_bytes()]),
             Self::CutOff(CutOffRecord::Counts(number)) => joined(CUT_OFF, &[&number.to_be_bytes()]),
             Self::CutOff(CutOffRecord::Missing(client)) => joined(MISSING, &[client.as_ref()]),
+            Self::AssumedSent(client) => joined(ASSUMED_SENT, &[client.as_ref()]),
             Self::Interrupted(client) => joined(INTERRUPTED, &[client.as_ref()]),
             Self::Unconfirmed(client) => joined(UNCONFIRMED, &[client.as_ref()]),
             Self::Window(client) => joined(WINDOW, &[client.as_ref()]),
@@ -356,6 +360,7 @@ impl RecordKey {
                     .map_err(|_| "the number has the wrong size")?,
             ))),
             MISSING => Self::CutOff(CutOffRecord::Missing(name(rest)?)),
+            ASSUMED_SENT => Self::AssumedSent(name(rest)?),
             INTERRUPTED => Self::Interrupted(name(rest)?),
             UNCONFIRMED => Self::Unconfirmed(name(rest)?),
             WINDOW => Self::Window(name(rest)?),

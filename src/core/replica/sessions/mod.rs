@@ -2,6 +2,7 @@
 //! queue.
 
 mod assigned;
+mod assumed_sent;
 mod checkpoint;
 mod consumer;
 mod cut_off;

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytestring::ByteString;
 
+use super::assumed_sent::AssumedSent;
 use super::checkpoint::Checkpoint;
 use super::consumer::{is_internal, name_of};
 use super::cut_off::CutOffs;
@@ -37,6 +38,7 @@ pub(crate) struct Sessions {
     pub checkpoints: BTreeMap<ByteString, Checkpoint>,
     /// The offline sessions whose deadlines restart after an outage.
     pub interrupted: BTreeSet<ByteString>,
+    pub assumed_sent: AssumedSent,
     pub cut_offs: CutOffs,
     pub(super) shared_names: SharedNames,
 
@@ -147,6 +149,7 @@ impl Sessions {
         self.footprint.subscriptions -= freed.subscriptions;
         self.footprint.wills -= freed.wills;
         self.clear_interrupted(client, dirty);
+        self.assumed_sent.remove(client, dirty);
         dirty.session_gone(client);
         if layout.format.is_some() {
             dirty.gone(RecordKey::Session(client.clone()));

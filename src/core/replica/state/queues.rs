@@ -345,6 +345,36 @@ impl State {
             .collect()
     }
 
+    /// The expired entries from `seq` on that can be released now (see `sessions::assumed_sent`).
+    /// `None` if `seq` is not such an entry.
+    ///
+    /// A client may pass a message on at its PUBREL, so no release overtakes a QoS 2 message that
+    /// waits for its PUBREC. `suspended` of the earlier entries are not in flight.
+    #[doc(hidden)]
+    pub fn releasable(
+        &self,
+        client: &str,
+        seq: u64,
+        suspended: usize,
+        wall_ms: u64,
+    ) -> Option<Vec<u64>> {
+        let is_releasable = |seq: &u64| {
+            let slot = self.sessions.assumed_sent_entry(client, *seq);
+            slot.and_then(Slot::expires_at_ms)
+                .is_some_and(|at_ms| shift(at_ms, self.to_local_ms()) <= wall_ms)
+        };
+        let session = self.sessions.get(client).filter(|_| is_releasable(&seq))?;
+        let (earlier, later): (Vec<u64>, Vec<u64>) = (session.queue.entries.iter())
+            .take_while(|slot| slot.seq() <= session.queue_head.sent_seq)
+            .filter(|slot| slot.qos() == QoS::ExactlyOnce && slot.has_message())
+            .map(Slot::seq)
+            .partition(|other| *other < seq);
+        if earlier.len() > suspended {
+            return Some(Vec::new());
+        }
+        Some(later.into_iter().take_while(is_releasable).collect())
+    }
+
     /// The entries of `seqs` that are no longer in a shared subscription's queue.
     pub fn missing_in_group(&self, group: &GroupId, seqs: impl Iterator<Item = u64>) -> Vec<u64> {
         let queue = self.groups.get(group).map(|kept| &kept.queue);

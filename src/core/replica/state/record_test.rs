@@ -89,6 +89,7 @@ fn keys_are_read_back_as_they_were_written() {
         RecordKey::Entry(QueueOwner::Group(group("g", "t")), 0x6162),
         RecordKey::Assigned("c".into(), 0x6162),
         RecordKey::Window("c".into()),
+        RecordKey::AssumedSent("c".into()),
         RecordKey::Ended(0x6162),
         RecordKey::Declared(group("g", "t")),
         RecordKey::MemberWait,

@@ -74,6 +74,7 @@ impl State {
                 .chain(self.session_records())
                 .chain(self.group_records())
                 .chain(self.excesses.records())
+                .chain(self.sessions.assumed_sent.records())
                 .chain(retained)
                 .chain(claims)
                 .chain(outbox)
@@ -317,6 +318,11 @@ impl State {
                 decode::<()>(key, value)?;
                 self.owner(key, &client)?;
                 self.sessions.interrupted.insert(client);
+            }
+            RecordKey::AssumedSent(client) => {
+                self.owner(key, &client)?;
+                let known_seq = decode(key, value)?;
+                self.sessions.assumed_sent.0.insert(client, known_seq);
             }
             RecordKey::Window(client) => {
                 let Stored {
@@ -573,6 +579,7 @@ impl State {
                 .interrupted
                 .contains(client)
                 .then(|| encode(&())),
+            RecordKey::AssumedSent(client) => self.sessions.assumed_sent.0.get(client).map(encode),
             RecordKey::Window(client) => Some(encode(
                 &self
                     .session_with(client, |layout| layout.has_window_record)?

@@ -169,6 +169,7 @@ impl State {
                 | RecordKey::Window(_)
                 | RecordKey::CutOff(_)
                 | RecordKey::Interrupted(_)
+                | RecordKey::AssumedSent(_)
                 | RecordKey::Held(_)
                 | RecordKey::GroupEpoch(_)
                 | RecordKey::FirstGroupSeq

@@ -4,6 +4,7 @@
 //! It runs on the client's arbiter. A delivery therefore needs no round trip to the shard's leader,
 //! and a leader change does not interrupt it.
 
+mod assumed_sent;
 mod births;
 mod corrections;
 mod presence;
@@ -184,6 +185,8 @@ pub struct Queue {
     is_next_scanned: bool,
     /// A `Tick` has been requested.
     ticking: bool,
+    /// A command that releases expired entries has no outcome yet.
+    is_releasing: bool,
 }
 
 impl Queue {
@@ -239,6 +242,7 @@ impl Queue {
             is_presence_first: false,
             is_next_scanned: false,
             ticking: false,
+            is_releasing: false,
         }
     }
 
@@ -548,7 +552,10 @@ impl Queue {
             expires_at_ms,
         }) = found.next()
         {
-            if batch.is_full() || self.holds_expired(expires_at_ms) {
+            if batch.is_full()
+                || self.holds_expired(expires_at_ms)
+                || self.awaits_release(&grant, seq, expires_at_ms, ctx)
+            {
                 self.may_have_entries = true;
                 break;
             }
