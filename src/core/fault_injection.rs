@@ -100,7 +100,7 @@ impl ServingFault {
     ];
 }
 
-/// A bug in the accounting of queued messages that the simulator must detect.
+/// A bug in the accounting or the limits of queues that the simulator must detect.
 #[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[non_exhaustive]
@@ -109,6 +109,19 @@ pub enum QueueFault {
     NotCounted(RemovalReason),
     /// A shared subscription does not wait for a member whose node has failed.
     MemberNotAwaited,
+    /// A grace period lasts half as long as it is set.
+    GraceEndsEarly,
+    /// Low space removes the excess of queues in their grace periods.
+    RemovedInGrace,
+    /// Excess is removed after the grace period, although there is room.
+    RemovedWithRoom,
+    /// A subscriber that keeps falling behind keeps its grace period.
+    GraceNeverUsedUp,
+    /// Excess stays after the grace period, although the room is needed.
+    ExcessKept,
+    /// The end of a connection routes the messages that backpressure holds, and keeps their QoS 2
+    /// identifiers.
+    HeldMessagesRouted,
 }
 
 impl QueueFault {
@@ -117,6 +130,12 @@ impl QueueFault {
         Self::NotCounted(RemovalReason::SessionExpired),
         Self::NotCounted(RemovalReason::CleanStart),
         Self::MemberNotAwaited,
+        Self::GraceEndsEarly,
+        Self::RemovedInGrace,
+        Self::RemovedWithRoom,
+        Self::GraceNeverUsedUp,
+        Self::ExcessKept,
+        Self::HeldMessagesRouted,
     ];
 }
 
@@ -215,7 +234,9 @@ pub const fn is_routing_fault(_: RoutingFault) -> bool {
 
 /// Always false in a build without the simulator.
 #[cfg(not(feature = "sim"))]
-pub(crate) const fn is_queue_fault(_: QueueFault) -> bool {
+#[doc(hidden)]
+#[inline]
+pub const fn is_queue_fault(_: QueueFault) -> bool {
     false
 }
 

@@ -21,11 +21,14 @@ use openraft::type_config::alias::LeaderIdOf;
 use openraft::vote::RaftLeaderId;
 use troupemq_core::signal::{ConnectionFacts, Initiator, TlsNames};
 
+/// The events, and the clock skew of the state that was last loaded.
 #[derive(Default)]
-struct Replies(Mutex<Vec<Event>>);
+struct Replies(Mutex<Vec<Event>>, Mutex<i64>);
 
 impl Hooks for Replies {
-    fn shard_loaded(&self, _: ShardId, _: &State) {}
+    fn shard_loaded(&self, _: ShardId, state: &State) {
+        *self.1.lock() = state.local_skew_ms();
+    }
 
     fn applied(&self, _: ShardId, events: &[Event], _: bool) {
         self.0.lock().extend_from_slice(events);
@@ -493,6 +496,16 @@ async fn state_applied_without_a_needed_message_is_not_written_or_reported() {
         stored,
         "a restart applies it again"
     );
+}
+
+/// The hooks read the state's outbox, whose messages would otherwise expire by the wrong clock.
+#[tokio::test]
+async fn the_hooks_get_an_installed_snapshot_with_the_nodes_clock_skew() {
+    let rig = Rig::new().await;
+    rig.shard.clock.follow(rig.shard.clock.now_ms() + 3_600_000);
+    let mut snapshot = rig.store.receive().unwrap();
+    rig.shard.install(&mut *snapshot, Vec::new()).unwrap();
+    assert!(*rig.told.1.lock() > 3_000_000);
 }
 
 fn dropped(event: &Event) -> Option<String> {

@@ -44,7 +44,7 @@ struct Arguments {
     /// --replay.
     #[arg(long, value_parser = parse_serving_fault)]
     plant_in_serving: Option<ServingFault>,
-    /// Like --plant, for the scenario `ending-queues`. Repeat it with --replay.
+    /// Like --plant, for the scenario `ending-queues`, `grace-periods` and `gateways`. Repeat it with --replay.
     #[arg(long, value_parser = parse_queue_fault)]
     plant_in_queues: Option<QueueFault>,
     /// Like --plant, for the scenarios `hashed-groups` and `tenants`. Repeat it with --replay.

@@ -26,6 +26,8 @@ use super::workload::{Profile, Role, STATUS_PREFIX, probe_topic, race_topic};
 pub(super) const VERSION: ProtocolVersion = ProtocolVersion::V5;
 /// After this long without a response, a client tries another node.
 const RESPONSE_TIMEOUT_MS: u64 = 20_000;
+/// Without a fault, only backpressure delays an acknowledgement for this long.
+const HELD_MS: u64 = 500;
 /// Session Expiry Interval of persistent sessions, seconds.
 const EXPIRY_S: u32 = 7_200;
 
@@ -231,8 +233,9 @@ impl SimClient {
                     .map(|queue| queue.session_expiry_s)
                     .or(self.profile.persistent.then_some(EXPIRY_S)),
                 // Half of the clients change between the default window and a large one.
-                receive_maximum: ending
-                    .map(|queue| queue.receive_maximum)
+                receive_maximum: self
+                    .profile
+                    .receive_maximum
                     .or((self.index % 2 == 1 && node % 2 == 1).then_some(400)),
                 ..ConnectProperties::default()
             },
@@ -511,7 +514,7 @@ impl SimClient {
             return;
         };
         // A slow worker's backlog grows with the length of the run, and must drain at its end.
-        let delay_ms = if self.quiet && self.profile.ending_queue.is_some() {
+        let delay_ms = if self.quiet && self.profile.receive_maximum.is_some() {
             0
         } else {
             self.profile.ack_delay_ms
@@ -617,6 +620,11 @@ impl SimClient {
             oracle
                 .coverage
                 .hit("publishers gone before they were answered");
+            if (self.oldest_request()).is_some_and(|it| now_ms > it.sent_ms + HELD_MS) {
+                oracle
+                    .coverage
+                    .hit("publishers gone while their messages waited");
+            }
             let how = if rng.random_ratio(1, 2) {
                 Ending::Abort
             } else {

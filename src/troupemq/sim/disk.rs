@@ -30,6 +30,8 @@ pub struct Disk {
     this: Weak<Self>,
     /// `None` if it never fills.
     volume_bytes: Option<u64>,
+    /// The size of files that are not the broker's.
+    other_bytes: Mutex<u64>,
     has_segments: bool,
     was_damaged: Mutex<bool>,
     identity: Mutex<Option<Vec<u8>>>,
@@ -248,6 +250,7 @@ impl Disk {
         Arc::new_cyclic(|this| Self {
             this: Weak::clone(this),
             volume_bytes,
+            other_bytes: Mutex::default(),
             has_segments,
             was_damaged: Mutex::default(),
             identity: Mutex::default(),
@@ -263,6 +266,16 @@ impl Disk {
     pub fn replacement(&self) -> Arc<Self> {
         let groups = u16::try_from(self.logs.len()).expect("a few groups");
         Self::new(groups, self.volume_bytes, self.has_segments)
+    }
+
+    /// Writes other files until this much is free.
+    pub fn fill_until(&self, free_bytes: u64) {
+        let before = self.volume().map_or(0, |volume| volume.free_bytes);
+        *self.other_bytes.lock() += before.saturating_sub(free_bytes);
+    }
+
+    pub fn delete_other_files(&self) {
+        *self.other_bytes.lock() = 0;
     }
 
     #[cfg(test)]
@@ -433,7 +446,7 @@ impl SimulatedDisk for Disk {
         let used_bytes: usize = logs.chain(states).sum();
         Some(Volume {
             total_bytes,
-            free_bytes: total_bytes.saturating_sub(used_bytes as u64),
+            free_bytes: total_bytes.saturating_sub(used_bytes as u64 + *self.other_bytes.lock()),
         })
     }
 

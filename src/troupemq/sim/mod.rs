@@ -152,9 +152,13 @@ mod cluster_events_test;
 #[cfg(test)]
 mod counts;
 #[cfg(test)]
+mod grace_test;
+#[cfg(test)]
 mod move_test;
 #[cfg(test)]
 mod quarantine_test;
+#[cfg(test)]
+mod resume_test;
 #[cfg(test)]
 mod shared_queue_test;
 #[cfg(test)]

@@ -10,6 +10,7 @@ use rand::rngs::StdRng;
 use super::faults::Fault;
 
 pub const MIB: u64 = 1024 * 1024;
+pub const STRATEGIES: &[&str] = &["discard", "discard-oldest", "reject"];
 
 /// A part of the broker, with the clients that use it. Every run has publishers, persistent
 /// subscribers, a shared subscription and Wills.
@@ -41,6 +42,14 @@ pub enum Feature {
     Segments,
     Restore,
     Zones,
+    /// Persistent sessions leave, and return only for the final checks.
+    AbandonedSessions,
+    /// A persistent session and a shared subscription take fewer messages than they get.
+    LaggingSubscribers,
+    /// Publishers wait for a lone subscriber, and often take their connections over.
+    Gateways,
+    /// Other files fill a volume for a few seconds.
+    LowSpace,
 }
 
 impl Feature {
@@ -63,6 +72,14 @@ impl Feature {
         Self::Segments,
         Self::Restore,
         Self::Zones,
+    ];
+
+    /// These are drawn only together with short queues.
+    const AT_LIMITS: [Self; 4] = [
+        Self::AbandonedSessions,
+        Self::LaggingSubscribers,
+        Self::Gateways,
+        Self::LowSpace,
     ];
 }
 
@@ -146,13 +163,33 @@ impl Plan {
         plan.schedule = Schedule::Random;
         plan.flush_ms = one_of(rng, &[0, 0, 5, 10, 25, 60]);
         plan.queues.messages_max = one_of(rng, &[1_000, 1_000, 200, 40]);
-        plan.queues.strategy = one_of(rng, &["discard", "discard-oldest", "reject"]);
+        plan.queues.strategy = one_of(rng, STRATEGIES);
         plan.queues.grace_period_s = one_of(rng, &[0, 0, 10, 300]);
         plan.queues.in_flight_max = one_of(rng, &[None, None, Some(10)]);
         plan.expiry_one_in = one_of(rng, &[3, 12, 12]);
         plan.large_one_in = one_of(rng, &[None, Some(40), Some(40), Some(5)]);
         plan.abandon_one_in = one_of(rng, &[4, 25, 25]);
+        if rng.random_ratio(1, 3) {
+            let features = Feature::AT_LIMITS.into_iter();
+            let features: Vec<Feature> = features.filter(|_| rng.random_ratio(2, 3)).collect();
+            plan = plan.at_limits(&features, one_of(rng, &[0, 10, 30, 30, 300]));
+        }
         plan
+    }
+
+    /// Adds features that need short queues.
+    pub fn at_limits(mut self, features: &[Feature], grace_period_s: u32) -> Self {
+        self.features.extend(features);
+        self.queues.messages_max = 40;
+        self.queues.grace_period_s = grace_period_s;
+        if self.has(Feature::LowSpace) {
+            self.volume_bytes = Some(3 * 1024 * MIB);
+        }
+        self
+    }
+
+    pub fn disk_reserve_bytes(&self) -> Option<u64> {
+        self.volume_bytes.map(|bytes| bytes / 3)
     }
 
     pub fn has(&self, feature: Feature) -> bool {
@@ -179,16 +216,18 @@ impl Plan {
     }
 
     /// Whether a session or shared subscription may have dropped an acknowledged message in a run
-    /// of this length. A step of the clocks can end a grace period if the nodes restart.
+    /// of this length. A step of the clocks can end a grace period if the nodes restart. `oracle::grace`
+    /// checks each drop.
     pub fn may_have_dropped(&self, run_ms: u64) -> bool {
         let is_in_grace_period = run_ms < u64::from(self.queues.grace_period_s) * 1_000
             && !self.queues.has_small_budgets
+            && !self.has(Feature::LowSpace)
             && !self.steps_clocks();
         self.may_fill_queues() && !is_in_grace_period && self.queues.strategy != "reject"
     }
 }
 
-fn one_of<T: Copy>(rng: &mut StdRng, values: &[T]) -> T {
+pub fn one_of<T: Copy>(rng: &mut StdRng, values: &[T]) -> T {
     values[rng.random_range(0..values.len())]
 }
 

@@ -2,9 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use crate::cluster::clock::wall_ms;
 use crate::replica::{ShardId, State};
 
 use super::node::{SHARDS, SimNode};
+use super::oracle::QueueView;
 use super::world::World;
 use super::{payload, restore};
 
@@ -86,6 +88,28 @@ impl World {
                 *mismatches = 0;
             }
         }
+    }
+
+    /// Shows the oracle the lengths of the queues, as the leaders of their shards have them.
+    pub(super) fn sample_queues(&mut self) {
+        let now_ms = self.now_ms;
+        let mut views = Vec::new();
+        for shard in (0..SHARDS).map(ShardId) {
+            let serves = |it: &&SimNode| it.leads(shard) && !it.is_paused(now_ms) && !it.is_stale();
+            let Some(leader) = self.nodes.iter().find(serves) else {
+                continue;
+            };
+            let names = self.oracle.queue_names();
+            let names = names.filter(|name| ShardId::of(name, SHARDS) == shard);
+            leader.read(shard, |state| {
+                let age_ms = wall_ms().saturating_sub(state.last_at_local_ms());
+                let as_of_ms = now_ms.saturating_sub(age_ms);
+                let view = |name: &str| Some((name.to_owned(), queue_view(state, name, as_of_ms)?));
+                views.extend(names.filter_map(view));
+            });
+        }
+        let is_healthy = self.is_healthy();
+        self.oracle.queues_sampled(&views, is_healthy, now_ms);
     }
 
     /// Checks that each node stores exactly the payloads that its records refer to.
@@ -200,6 +224,22 @@ impl World {
             )
         })
     }
+}
+
+/// A shared subscription has no queue until its first message.
+fn queue_view(state: &State, name: &str, as_of_ms: u64) -> Option<QueueView> {
+    let (messages, is_connected) = if name.starts_with("$share/") {
+        let group = state.groups().find(|(id, _)| id.full() == name);
+        (group.map_or(0, |(_, it)| it.queue.entries.len()), true)
+    } else {
+        let session = state.stored_session(name)?;
+        (session.queue.entries.len(), session.connection.is_some())
+    };
+    Some(QueueView {
+        messages,
+        is_connected,
+        as_of_ms,
+    })
 }
 
 /// Lists the non-empty queues and their lengths.

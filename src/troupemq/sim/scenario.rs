@@ -5,7 +5,7 @@ use rand::rngs::StdRng;
 
 use super::faults::{Fault, Traffic};
 use super::network::Firewall;
-use super::plan::{Feature, MIB, Plan, Schedule};
+use super::plan::{Feature, MIB, Plan, STRATEGIES, Schedule, one_of};
 
 /// The clients and faults of a run. With `Mixed`, the seed draws them. The others repeat a few
 /// faults, so that nearly every seed exercises one mechanism.
@@ -65,6 +65,11 @@ pub enum Scenario {
     HashedGroups,
     /// Two tenants use the same client IDs, topics and share names, while nodes fail.
     Tenants,
+    /// Abandoned sessions and lagging subscribers use their grace periods up, while space gets low.
+    /// The seed draws the strategy.
+    GracePeriods,
+    /// Publishers take their connections over while they wait for a lone subscriber.
+    Gateways,
 }
 
 impl Scenario {
@@ -75,7 +80,6 @@ impl Scenario {
             .unwrap_or_default()
     }
 
-    /// Only `Mixed` uses `rng`.
     pub(super) fn plan(self, rng: &mut StdRng) -> Plan {
         use Fault::*;
         use Feature::*;
@@ -204,6 +208,13 @@ impl Scenario {
                 &[Crash, Transfer, Clients, PowerLossOfAll],
                 3_000,
             ),
+            Self::GracePeriods => {
+                let features = [AbandonedSessions, LaggingSubscribers, LowSpace];
+                let mut plan = fixed(&[], &[Transfer], 20_000).at_limits(&features, 10);
+                plan.queues.strategy = one_of(rng, STRATEGIES);
+                plan
+            }
+            Self::Gateways => fixed(&[], &[Transfer], 20_000).at_limits(&[Gateways], 0),
         }
     }
 }

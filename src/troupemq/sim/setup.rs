@@ -47,7 +47,7 @@ impl Setup {
             limits.queue_max_bytes = MIB / 2;
             limits.memory_queue_max_bytes = Some(MIB / 8);
         }
-        limits.disk_reserve = plan.volume_bytes.map(|bytes| bytes / 3);
+        limits.disk_reserve = plan.disk_reserve_bytes();
         Self {
             settings,
             config,

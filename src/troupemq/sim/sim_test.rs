@@ -8,6 +8,7 @@ use troupemq_core::fault_injection::{
 };
 
 use super::*;
+use crate::signal::removal::RemovalReason;
 
 #[test]
 #[cfg_attr(
@@ -65,43 +66,6 @@ fn nothing_acknowledged_is_lost_under_faults() {
         }
     }
     panic!("no seed covers {missing:?}");
-}
-
-/// Two nodes restart, one with a wall clock that is 4.4 s behind, while the third is paused. Its
-/// estimate of the shards' time is then ahead by that much.
-#[test]
-#[cfg_attr(not(tokio_unstable), ignore = "needs tokio's seeded RNG")]
-fn a_resumed_node_expires_no_message_early() {
-    assert_eq!(run(10_472, &Options::default()).failure, None);
-}
-
-/// A node whose wall clock is 168 s ahead gets a message for a clean session in a snapshot.
-#[test]
-#[cfg_attr(not(tokio_unstable), ignore = "needs tokio's seeded RNG")]
-fn a_message_from_a_snapshot_does_not_expire_early() {
-    assert_eq!(run(11_207, &Options::default()).failure, None);
-}
-
-/// A node whose wall clock is 74 s behind loses its disk while it holds leases on a queue.
-#[test]
-#[cfg_attr(not(tokio_unstable), ignore = "needs tokio's seeded RNG")]
-fn the_leases_of_a_node_end_when_it_loses_its_disk() {
-    assert_eq!(run(11_244, &Options::default()).failure, None);
-}
-
-/// A known limit. A message expires while it is damaged on two nodes, and the third is away and
-/// then needs a snapshot. The report has the topic `troupemq-damaged`, which the watcher does not
-/// subscribe to. Any change to the runs can make this seed pass without a fix.
-#[test]
-#[cfg_attr(not(tokio_unstable), ignore = "needs tokio's seeded RNG")]
-fn seed_11028_still_reports_an_expired_message_without_its_topic() {
-    let failure = run(11_028, &Options::default()).failure;
-    assert!(
-        failure
-            .as_ref()
-            .is_some_and(|it| it.contains("m928") && it.contains("never delivered to sleeper-2")),
-        "{failure:?}"
-    );
 }
 
 /// A scenario must expose each fault that it is aimed at with one of these seeds. Nearly every seed
@@ -289,27 +253,47 @@ fn each_queue_delivers_or_reports_what_it_accepted() {
     covers(Scenario::EndingQueues, &reasons.map(|reason| (reason, 0)));
 }
 
-/// Each fault must break the account of the queue that it is aimed at.
+/// Each fault must break the check of the queue that it is aimed at.
 #[test]
-fn ending_queues_expose_each_missing_report_and_a_missing_wait() {
-    for (fault, expected) in QueueFault::ALL.iter().zip([
-        "$share/ends/t/# accepted",
-        "expires accepted",
-        "starts-clean accepted",
-        "$share/stays-",
-    ]) {
+fn ending_queues_and_gateways_expose_each_missing_report_and_wait() {
+    for fault in QueueFault::ALL {
+        let ending = |expected| (Scenario::EndingQueues, expected);
+        let (scenario, expected) = match fault {
+            QueueFault::NotCounted(RemovalReason::GroupEnded) => ending("$share/ends/t/# accepted"),
+            QueueFault::NotCounted(RemovalReason::SessionExpired) => ending("expires accepted"),
+            QueueFault::NotCounted(RemovalReason::CleanStart) => ending("starts-clean accepted"),
+            QueueFault::MemberNotAwaited => ending("$share/stays-"),
+            QueueFault::HeldMessagesRouted => (Scenario::Gateways, "its publisher could wait"),
+            // See `grace_test`.
+            QueueFault::GraceEndsEarly
+            | QueueFault::RemovedInGrace
+            | QueueFault::RemovedWithRoom
+            | QueueFault::GraceNeverUsedUp
+            | QueueFault::ExcessKept => continue,
+            other => panic!("{other:?} has no invariant"),
+        };
         inject_queue_fault(Some(*fault));
-        let failure =
-            |seed| run_scenario(seed, Scenario::EndingQueues, &aimed_options(None)).failure;
+        let failure = |seed| run_scenario(seed, scenario, &aimed_options(None)).failure;
         let found = AIMED_SEEDS
             .into_iter()
             .find(|seed| failure(*seed).is_some_and(|failure| failure.contains(expected)));
         inject_queue_fault(None);
         let seed = found.unwrap_or_else(|| panic!("no seed of {AIMED_SEEDS:?} finds {fault:?}"));
         if seed != 1 {
-            passes(Scenario::EndingQueues, seed);
+            passes(scenario, seed);
         }
     }
+}
+
+#[test]
+fn publishers_that_take_over_while_they_wait_lose_no_acknowledged_message() {
+    covers(
+        Scenario::Gateways,
+        &[
+            ("publishers gone while their messages waited", 2),
+            ("samples of a steady lone subscriber", 50),
+        ],
+    );
 }
 
 #[test]

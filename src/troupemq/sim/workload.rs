@@ -64,6 +64,8 @@ pub struct Profile {
     pub period_ms: RangeInclusive<u64>,
     /// Maximum delay before it acknowledges a message.
     pub ack_delay_ms: u64,
+    /// It is slow because of this small window, until the faults have ended.
+    pub receive_maximum: Option<u16>,
     pub ending_queue: Option<EndingQueue>,
 }
 
@@ -106,8 +108,12 @@ pub const WATCHERS: &[&str] = &["events", "wills", "values", "late-values"];
 #[derive(Debug, Clone, Copy)]
 pub struct EndingQueue {
     pub session_expiry_s: u32,
-    pub receive_maximum: u16,
 }
+
+/// The only subscriber of the gateways' messages.
+pub const LONE_SUBSCRIBER: &str = "lone";
+/// The topics of gateways start with this.
+pub const GATEWAY_PREFIX: &str = "u/";
 
 /// The topics of devices' wills and birth messages start with this.
 pub const STATUS_PREFIX: &str = "s/";
@@ -147,6 +153,7 @@ fn persistent(id: &str, filters: &[(&str, QoS)]) -> Profile {
         will_delays_s: &[],
         period_ms: 0..=0,
         ack_delay_ms: 60,
+        receive_maximum: None,
         ending_queue: None,
     }
 }
@@ -271,6 +278,17 @@ pub fn profiles(plan: &Plan, nodes: usize, rng: &mut StdRng) -> Vec<Profile> {
         all.push(persistent("backend", &[("teams/+/t/#", ExactlyOnce)]));
         all.extend(["acme", "Acme"].into_iter().flat_map(tenant));
     }
+    if plan.has(Feature::AbandonedSessions) {
+        all.extend(abandoned_sessions());
+    }
+    if plan.has(Feature::LaggingSubscribers) {
+        all.extend(lagging_subscribers());
+    }
+    if plan.has(Feature::Gateways) {
+        let reports = format!("$dropped/{GATEWAY_PREFIX}#");
+        all[0].filters.push((reports, AtLeastOnce));
+        all.extend(gateways(plan));
+    }
     for profile in &mut all {
         profile.deletes = profile.retain && plan.has(Feature::Deletions);
     }
@@ -385,10 +403,8 @@ pub fn presence_clients() -> Vec<Profile> {
 /// group.
 fn ending_queues() -> Vec<Profile> {
     let ending = |id: &str, filter: &str, session_expiry_s| Profile {
-        ending_queue: Some(EndingQueue {
-            session_expiry_s,
-            receive_maximum: 1,
-        }),
+        ending_queue: Some(EndingQueue { session_expiry_s }),
+        receive_maximum: Some(1),
         ack_delay_ms: 400,
         ..clean(id, &[(filter, AtLeastOnce)])
     };
@@ -422,6 +438,48 @@ fn ending_queues() -> Vec<Profile> {
             ..worker(number)
         }))
         .collect()
+}
+
+/// The late ones begin their grace periods while those of the others run out.
+fn abandoned_sessions() -> [Profile; 3] {
+    ["abandoned", "late-abandoned-1", "late-abandoned-2"].map(|id| Profile {
+        role: Role::Sleeper,
+        period_ms: 3_600_000..=3_600_000,
+        ..persistent(id, &[("t/#", AtLeastOnce)])
+    })
+}
+
+/// Each takes about two messages a second.
+fn lagging_subscribers() -> [Profile; 2] {
+    [("lagging", "t/#"), ("lagging-member", "$share/lags/t/#")].map(|(id, filter)| Profile {
+        receive_maximum: Some(1),
+        ack_delay_ms: 1_000,
+        ..persistent(id, &[(filter, AtLeastOnce)])
+    })
+}
+
+/// The gateways' windows together exceed the subscriber's queue.
+fn gateways(plan: &Plan) -> [Profile; 3] {
+    let (rate, ack_delay_ms) = if plan.is_drawn() {
+        (6.0, 1_200)
+    } else {
+        (20.0, 400)
+    };
+    let gateway = |id| Profile {
+        topics: vec![format!("{GATEWAY_PREFIX}{id}")],
+        rate,
+        window: 25,
+        expiry_one_in: u32::MAX,
+        abandon_one_in: Some(50),
+        ..persistent(id, &[])
+    };
+    let filter = format!("{GATEWAY_PREFIX}#");
+    let subscriber = Profile {
+        receive_maximum: Some(5),
+        ack_delay_ms,
+        ..persistent(LONE_SUBSCRIBER, &[(&filter, AtLeastOnce)])
+    };
+    [subscriber, gateway("gateway-1"), gateway("gateway-2")]
 }
 
 /// A publisher of retained messages.

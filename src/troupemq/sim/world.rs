@@ -14,7 +14,7 @@ use troupemq_core::fault_injection::{self, InjectedFault};
 use super::channels::ChannelClients;
 use super::client::SimClient;
 use super::external::External;
-use super::faults::Faults;
+use super::faults::{Faults, LowSpace};
 use super::network::Network;
 use super::node::{Exit, GROUPS, SHARDS, SimNode, VOTERS_MAX};
 use super::oracle::Oracle;
@@ -47,6 +47,7 @@ pub struct World {
     pub net: Rc<Network>,
     pub oracle: Oracle,
     pub faults: Faults,
+    pub low_space: LowSpace,
     /// Per shard, the number of comparisons in a row at which its replicas differed.
     pub mismatches: [u32; SHARDS as usize],
     setup: Setup,
@@ -80,11 +81,13 @@ impl World {
     pub(super) fn with_plan(seed: u64, plan: Plan, options: &Options) -> Self {
         panics::record();
         let plan = Rc::new(plan);
-        fault_injection::exempt_from_queue_limit(if plan.is_drawn() {
-            workload::WATCHERS
-        } else {
-            &[]
-        });
+        fault_injection::exempt_from_queue_limit(
+            if plan.is_drawn() || plan.queues.messages_max < 1_000 {
+                workload::WATCHERS
+            } else {
+                &[]
+            },
+        );
         let mut trace = Trace::new(options.aloud);
         trace.record(0, format_args!("{plan:?}"));
         if std::env::var_os("SIM_LOG").is_some() {
@@ -127,6 +130,7 @@ impl World {
             net,
             oracle: Oracle::new(trace, Rc::clone(&plan), profiles, options.nodes),
             faults: Faults::default(),
+            low_space: LowSpace::new(seed),
             mismatches: Default::default(),
             setup: Setup::new(&plan),
             plan,
@@ -243,6 +247,7 @@ impl World {
             .trace
             .record(self.now_ms, format_args!("everything heals"));
         self.net.heal();
+        self.free_space();
         self.faults.healing.clear();
         self.faults.power_cuts.clear();
         self.faults.clock_returns.clear();
@@ -513,6 +518,9 @@ impl World {
             > self.nodes.len().min(VOTERS_MAX)
         {
             self.oracle.majority_restarts(self.now_ms);
+        }
+        if self.plan.may_fill_queues() {
+            self.sample_queues();
         }
         for client in &self.clients {
             if let (Some(node), Some(request)) = (client.node(), client.oldest_request()) {

@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 
 use super::outage::Outage;
 use super::{EXPIRE_OUTBOX_FRACTION, InFlight, submit};
+use crate::fault_injection::{QueueFault, is_queue_fault};
 use crate::replica::Command;
 use crate::shard::Shard;
 use crate::state::ClusterState;
@@ -38,6 +39,8 @@ pub(super) fn set_shortage(
 /// The next commands that free room for other data. Their reports are paced like those of expiry.
 pub(super) fn drop_commands(node: &ClusterState, shard: &Shard, outage: &Outage) -> Vec<Command> {
     let is_needed = node.hooks.excess_room().is_some_and(|room| room.is_needed);
+    let is_needed = (is_needed || is_queue_fault(QueueFault::RemovedWithRoom))
+        && !is_queue_fault(QueueFault::ExcessKept);
     if !is_needed || shard.outbox_bytes() >= shard.outbox_bytes_max() / EXPIRE_OUTBOX_FRACTION {
         return Vec::new();
     }

@@ -6,6 +6,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::fault_injection::{QueueFault, is_queue_fault};
+
 /// All times are in shard time. The order of the fields is part of the data format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct GracePeriod {
@@ -52,7 +54,8 @@ impl GracePeriod {
 
     pub(crate) fn fall_behind(&mut self, clock: GraceClock) {
         self.behind_ms = clock.now_ms;
-        self.is_used_up |= clock.has_passed(self.began_ms);
+        self.is_used_up |=
+            clock.has_passed(self.began_ms) && !is_queue_fault(QueueFault::GraceNeverUsedUp);
     }
 
     /// The subscriber connects, or acknowledges again after a stall. It was last active at

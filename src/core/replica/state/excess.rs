@@ -6,6 +6,7 @@
 use bytestring::ByteString;
 
 use super::State;
+use crate::fault_injection::{QueueFault, is_queue_fault};
 use crate::replica::command::{Command, Extension};
 use crate::replica::queues::{
     Arrival, Bounds, Excess, GraceClock, GracePeriod, Held, Queue, QueueHead, Slot,
@@ -188,10 +189,20 @@ impl State {
     }
 
     pub(crate) fn grace_clock(&self) -> GraceClock {
+        let divisor = 1 + u64::from(is_queue_fault(QueueFault::GraceEndsEarly));
         GraceClock {
             now_ms: self.head.last_at_ms,
-            grace_ms: u64::from(self.rules.grace_s) * 1000,
+            grace_ms: u64::from(self.rules.grace_s) * 1000 / divisor,
         }
+    }
+
+    /// `grace_clock`, unless the simulator has injected a fault.
+    fn removal_clock(&self) -> GraceClock {
+        let mut clock = self.grace_clock();
+        if is_queue_fault(QueueFault::RemovedInGrace) {
+            clock.grace_ms = 0;
+        }
+        clock
     }
 
     /// When the subscriber was last active, and whether it is known to be offline. The members of a
@@ -301,7 +312,7 @@ impl State {
         };
         let (active_ms, is_offline) = self.activity(owner, &excess);
         if self.queues.rejects()
-            || !(excess.is_used_up() || self.grace_clock().has_passed(active_ms))
+            || !(excess.is_used_up() || self.removal_clock().has_passed(active_ms))
         {
             return 0;
         }
@@ -314,7 +325,7 @@ impl State {
     /// The queues that `DropExcess` would shorten, with the number of their expired entries.
     fn queues_with_expired_excess(&self) -> impl Iterator<Item = (&QueueOwner, &Queue, u32)> {
         let candidates =
-            (!self.queues.rejects()).then(|| self.excesses.expired(self.grace_clock()));
+            (!self.queues.rejects()).then(|| self.excesses.expired(self.removal_clock()));
         candidates.into_iter().flatten().filter_map(|owner| {
             let entries = self.expired_excess(owner);
             let queue = self.queue_of(owner).filter(|_| entries > 0)?;

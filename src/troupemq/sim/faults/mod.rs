@@ -3,6 +3,7 @@
 mod damage;
 mod degradation;
 mod kind;
+mod low_space;
 
 use rand::Rng;
 
@@ -16,6 +17,7 @@ use super::world::World;
 
 pub use degradation::Traffic;
 pub use kind::Fault;
+pub use low_space::LowSpace;
 
 /// Maximum wall-clock offset. It must be too small to make sessions expire.
 const WALL_AHEAD_MAX_MS: i64 = 600_000;
@@ -53,6 +55,7 @@ impl World {
         self.cut_power_due();
         self.return_clocks_due();
         self.transfer_due();
+        self.low_space_due();
         self.advance_membership();
         let plan = std::rc::Rc::clone(&self.plan);
         let pause_ms = plan.pause_ms;
@@ -418,7 +421,7 @@ impl World {
     }
 
     /// Whether no fault is active and all replicas have caught up.
-    fn is_healthy(&self) -> bool {
+    pub(super) fn is_healthy(&self) -> bool {
         let is_unaffected = |node: &SimNode| {
             !node.is_paused(self.now_ms)
                 && self.now_ms + node.sync_ms >= node.disk_busy_until_ms

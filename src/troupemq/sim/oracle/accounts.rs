@@ -119,7 +119,7 @@ impl Accounts {
             return;
         };
         // The window, and the acknowledgements that a node may hold back.
-        account.unconfirmed += 2 * u64::from(queue.receive_maximum);
+        account.unconfirmed += 2 * u64::from(profile.receive_maximum.unwrap_or(0));
         account.has_left |= how == Ending::Disconnect;
         if how == Ending::Disconnect && queue.session_expiry_s == 0 {
             account.end_periods(now_ms);

@@ -125,7 +125,6 @@ impl Deliveries {
     }
 
     /// For a member of a shared subscription, a delivery to any member counts.
-    #[cfg(test)]
     pub(super) fn has_received(&self, client: usize, message: usize) -> bool {
         match &self.shares[client] {
             Some(share) => self

@@ -35,6 +35,16 @@ impl Lifetimes {
         self.unknown_ms = Some(now_ms);
     }
 
+    /// By how much the broker may be wrong about an interval that began at `since_ms`.
+    pub(super) fn error_ms(&self, since_ms: u64, interval_ms: u64) -> u64 {
+        let clocks_ms = if self.unknown_ms >= Some(since_ms) {
+            self.offsets_ms.1.abs_diff(self.offsets_ms.0)
+        } else {
+            0
+        };
+        interval_ms * DRIFT_PERCENT / 100 + SLACK_MS + clocks_ms
+    }
+
     /// Checks the lifetime that the broker says a message has left, which is 0 if it has expired.
     /// Returns false if a clock step while the message was in memory prevents the check.
     pub(super) fn check(
@@ -56,14 +66,9 @@ impl Lifetimes {
         if self.steps_ms.iter().any(|at| in_memory_ms.contains(at)) {
             return Ok(false);
         }
-        let clocks_ms = if self.unknown_ms >= Some(published.first_sent_ms) {
-            self.offsets_ms.1.abs_diff(self.offsets_ms.0)
-        } else {
-            0
-        };
         let age_ms = now_ms - published.first_sent_ms;
         let used_ms = u64::from(expiry_s.saturating_sub(left_s)) * 1_000;
-        if used_ms > age_ms + age_ms * DRIFT_PERCENT / 100 + SLACK_MS + clocks_ms {
+        if used_ms > age_ms + self.error_ms(published.first_sent_ms, age_ms) {
             return Err(format!(
                 "m{message} expires early: {left_s} of {expiry_s} s are left {age_ms} ms after it was sent"
             ));

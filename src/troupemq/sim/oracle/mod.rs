@@ -2,14 +2,17 @@
 //!
 //! Each invariant has its own file: `delivery` (at least once, exactly once, order), `accounts`,
 //! `expired`, `lifetime`, `retained`, `last_value`, `will`, `availability`, `lifecycle`, `presence`,
-//! `cluster_events`, `key_order`, `tenants` and `responsiveness`. Checks that need an idle system,
-//! such as that no acknowledged message is missing, are in the `at_rest` functions.
+//! `cluster_events`, `key_order`, `tenants`, `responsiveness`, `grace` and `backpressure`. Checks
+//! that need an idle system, such as that no acknowledged message is missing, are in the `at_rest`
+//! functions.
 
 mod accounts;
 mod availability;
+mod backpressure;
 mod cluster_events;
 mod delivery;
 mod expired;
+mod grace;
 mod key_order;
 mod last_value;
 mod lifecycle;
@@ -17,6 +20,7 @@ mod lifetime;
 mod presence;
 mod responsiveness;
 mod retained;
+mod room;
 mod tenants;
 mod will;
 
@@ -34,13 +38,16 @@ use super::payload;
 use super::plan::Plan;
 use super::removals::{RemovalKey, Removed};
 use super::trace::Trace;
-use super::workload::{Profile, RACE_PREFIX, STATUS_PREFIX};
+use super::workload::{GATEWAY_PREFIX, LONE_SUBSCRIBER, Profile, RACE_PREFIX, STATUS_PREFIX};
 
 use accounts::Accounts;
 use availability::Availability;
+use backpressure::Backpressure;
 use cluster_events::ClusterEvents;
 use delivery::Deliveries;
 use expired::Expiries;
+use grace::Graces;
+pub use grace::QueueView;
 use key_order::KeyOrders;
 use last_value::LastValues;
 use lifecycle::Lifecycles;
@@ -49,6 +56,7 @@ use presence::Presences;
 pub use responsiveness::Request;
 use responsiveness::Responsiveness;
 use retained::Retained;
+use room::Room;
 use will::Wills;
 
 /// How a connection ended, as its client sees it.
@@ -112,6 +120,9 @@ pub struct Oracle {
     wills: Wills,
     lifecycles: Lifecycles,
     presences: Presences,
+    room: Room,
+    graces: Graces,
+    backpressure: Backpressure,
     /// `None` unless a slow node or zone is the only fault.
     responsiveness: Option<Responsiveness>,
 }
@@ -125,6 +136,7 @@ impl Oracle {
             messages: Vec::new(),
             probe_topics: 0,
             cluster_events: ClusterEvents::default(),
+            graces: Graces::new(&plan.queues, &profiles),
             plan,
             refused: BTreeSet::new(),
             arrived: BTreeSet::new(),
@@ -140,6 +152,8 @@ impl Oracle {
             wills: Wills::default(),
             lifecycles: Lifecycles::new(&profiles),
             presences: Presences::default(),
+            room: Room::default(),
+            backpressure: Backpressure::default(),
             responsiveness: None,
             profiles,
         }
@@ -266,6 +280,8 @@ impl Oracle {
         {
             self.fail(what);
         }
+        self.graces
+            .connection_changed(&self.profiles[client], now_ms);
         self.coverage.hit("connections accepted");
         if expected && !present {
             self.fail(format!("the session of {} is lost", self.name(client)));
@@ -293,6 +309,16 @@ impl Oracle {
         }
         self.accounts
             .ended(client, &self.profiles[client], how, now_ms);
+        let profile = &self.profiles[client];
+        self.graces.connection_changed(profile, now_ms);
+        // A publisher that leaves with DISCONNECT may never resend, so its messages do not wait.
+        let is_gateway = profile
+            .topics
+            .iter()
+            .any(|it| it.starts_with(GATEWAY_PREFIX));
+        if profile.id == LONE_SUBSCRIBER || (is_gateway && how == Ending::Disconnect) {
+            self.backpressure.disturbed(now_ms);
+        }
         self.wills.ended(will, how, now_ms);
         self.retained.left(client);
         self.last_values.left(client);
@@ -404,6 +430,46 @@ impl Oracle {
         self.lifetimes.clock_stepped(now_ms);
     }
 
+    /// Records that other files have taken most of a volume's free space.
+    pub fn space_taken(&mut self, is_at_reserve: bool, now_ms: u64) {
+        self.room.taken(is_at_reserve, now_ms);
+    }
+
+    pub fn space_freed(&mut self, now_ms: u64) {
+        self.room.freed(now_ms);
+    }
+
+    /// The client ids and shared subscriptions for `queues_sampled`.
+    pub fn queue_names(&self) -> impl Iterator<Item = &str> {
+        self.graces.names()
+    }
+
+    /// `is_healthy` means that no node or link has a fault.
+    pub fn queues_sampled(&mut self, views: &[(String, QueueView)], is_healthy: bool, now_ms: u64) {
+        self.room.sample(is_healthy, now_ms);
+        let limit = self.plan.queues.messages_max;
+        for (name, view) in views {
+            let conditions = (&self.room, &self.lifetimes);
+            match self.graces.sample(name, *view, conditions, now_ms) {
+                Ok(true) => self
+                    .coverage
+                    .hit("samples of queues after their grace periods"),
+                Ok(false) => {}
+                Err(what) => self.fail(what),
+            }
+            if view.messages > limit as usize && self.room.at_reserve_ms.is_some() {
+                self.coverage
+                    .hit("samples of queues beyond their limits at the disk reserve");
+            }
+            if name == LONE_SUBSCRIBER {
+                self.backpressure.sample(*view, limit, &self.room, now_ms);
+                let is_checked = self.backpressure.is_steady();
+                self.coverage
+                    .add("samples of a steady lone subscriber", is_checked.into());
+            }
+        }
+    }
+
     pub fn will_created(&mut self, client: usize, node: usize, delay_s: u32) -> usize {
         self.wills.created(client, node, delay_s)
     }
@@ -455,8 +521,7 @@ impl Oracle {
                 } else if publish.topic.starts_with("$expired/") {
                     self.expired(publish, message, packet_id, now_ms)
                 } else if publish.topic.starts_with("$dropped/") {
-                    self.dropped(publish, message, now_ms);
-                    Ok(())
+                    self.dropped(publish, message, now_ms)
                 } else {
                     self.arrived.insert(message);
                     self.check_refusal(message);
@@ -559,7 +624,7 @@ impl Oracle {
             .map_err(|what| format!("{what} (queued for {receiver})"))
     }
 
-    fn dropped(&mut self, publish: &Publish, message: usize, now_ms: u64) {
+    fn dropped(&mut self, publish: &Publish, message: usize, now_ms: u64) -> Result<(), String> {
         let receiver = property(
             publish,
             &[
@@ -575,9 +640,30 @@ impl Oracle {
         );
         self.coverage.hit("messages reported as dropped");
         self.deliveries.dropped(message, receiver);
-        if self.plan.may_fill_queues() && reason == DropReason::ClientMessageQueueFull.text() {
-            self.accounts.overflowed(message, receiver);
+        let is_for_room = grace::is_for_room(reason);
+        let is_at_limit = is_for_room || reason == DropReason::ClientMessageQueueFull.text();
+        if !is_at_limit || !self.plan.may_fill_queues() {
+            return Ok(());
         }
+        self.accounts.overflowed(message, receiver);
+        let published = &self.messages[message];
+        if receiver == LONE_SUBSCRIBER {
+            self.backpressure.reported(message, published.first_sent_ms);
+        }
+        self.coverage
+            .add("messages dropped for lack of room", is_for_room.into());
+        // The checks of the grace period know no limit in bytes.
+        if !self.plan.queues.has_small_budgets {
+            let conditions = (&self.room, &self.lifetimes);
+            let was_taken =
+                (self
+                    .graces
+                    .dropped(published, (receiver, reason), conditions, now_ms))
+                .map_err(|what| format!("m{message} {what}"))?;
+            self.coverage
+                .add("messages removed after a grace period", was_taken.into());
+        }
+        Ok(())
     }
 
     /// Whether a receiver's loss of a message was reported on `$expired`, or with `may_drop` on
@@ -692,6 +778,20 @@ impl Oracle {
         }
     }
 
+    fn lone_subscriber_at_rest(&self) -> Result<(), String> {
+        let client = self.profiles.iter().position(|it| it.id == LONE_SUBSCRIBER);
+        let is_lost = |message: &&usize| {
+            self.messages[**message].acked_ms.is_some()
+                && client.is_some_and(|client| !self.deliveries.has_received(client, **message))
+        };
+        let lost = self.backpressure.dropped.iter().find(is_lost);
+        lost.map_or(Ok(()), |message| {
+            Err(format!(
+                "m{message} was acknowledged and dropped, although its publisher could wait"
+            ))
+        })
+    }
+
     /// Checks that nothing is missing. All faults must have ended, and all clients must be idle.
     pub fn at_rest(&mut self, online: &[usize], run_ms: u64) {
         let missing = self
@@ -723,6 +823,7 @@ impl Oracle {
                         self.deliveries.is_dropped(message, queue)
                     })
             })
+            .and_then(|()| self.lone_subscriber_at_rest())
             .and_then(|()| self.wills.at_rest(&self.profiles))
             .and_then(|()| self.lifecycles.at_rest(&self.profiles, online))
             .and_then(|()| self.presences.at_rest(&self.profiles, online))

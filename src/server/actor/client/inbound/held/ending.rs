@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use actix::Context;
+use troupemq_core::fault_injection::{QueueFault, is_queue_fault};
 
 use crate::actor::client::Client;
 use crate::actor::flow::receiver_window::fraction;
@@ -82,7 +83,9 @@ impl Client {
                 if waits {
                     if request.message.qos == QoS::AtMostOnce {
                         self.route_alone(request, None);
-                    } else if bypasses && request.receive.is_none() {
+                    } else if (bypasses && request.receive.is_none())
+                        || is_queue_fault(QueueFault::HeldMessagesRouted)
+                    {
                         self.bypass(request);
                     } else {
                         return true;

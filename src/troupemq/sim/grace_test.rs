@@ -1,0 +1,82 @@
+//! The rule of the grace period, and the faults that show that the oracle checks each part of it.
+
+use troupemq_core::fault_injection::{QueueFault, inject_queue_fault};
+
+use super::Options;
+use super::plan::{Feature, MIB, Plan};
+use super::world::World;
+
+/// Unlike `test_kit::run_for`, this returns at the oracle's first failure.
+fn pass(world: &mut World, ms: u64) {
+    let end_ms = world.now_ms + ms;
+    world.until("the time to pass", 2 * ms, |world| world.now_ms >= end_ms);
+}
+
+/// The queues pass their limits after about 5 s. Space gets low once during their grace periods of
+/// 15 s, and once afterwards.
+fn with_low_space_twice(strategy: &'static str) -> World {
+    let features = [
+        Feature::AbandonedSessions,
+        Feature::LaggingSubscribers,
+        Feature::LowSpace,
+    ];
+    let mut plan = Plan::fixed(&[], &[], 0).at_limits(&features, 15);
+    plan.queues.strategy = strategy;
+    plan.expiry_one_in = u32::MAX;
+    plan.abandon_one_in = u32::MAX;
+    let mut world = World::with_plan(1, plan, &Options::default());
+    world.start_nodes();
+    world.start_clients(10_000);
+    for (before_ms, spare_bytes, for_ms) in [(9_000, MIB, 1_500), (17_000, 0, 4_000)] {
+        pass(&mut world, before_ms);
+        world.take_space(1, spare_bytes);
+        pass(&mut world, for_ms);
+        world.free_space();
+    }
+    world.recover_and_check();
+    world
+}
+
+#[test]
+fn low_space_removes_only_the_excess_of_queues_whose_grace_period_has_ended() {
+    let world = with_low_space_twice("discard");
+    assert_eq!(world.oracle.failure, None);
+    for what in [
+        "messages dropped for lack of room",
+        "messages removed after a grace period",
+        "samples of queues after their grace periods",
+    ] {
+        assert!(world.oracle.coverage.count(what) > 0, "no {what}");
+    }
+}
+
+#[test]
+fn with_reject_low_space_removes_nothing() {
+    let world = with_low_space_twice("reject");
+    assert_eq!(world.oracle.failure, None);
+    let what = "samples of queues beyond their limits at the disk reserve";
+    assert!(world.oracle.coverage.count(what) > 0);
+}
+
+/// Each fault must break the part of the rule that it is aimed at.
+#[test]
+fn the_oracle_finds_each_fault_in_grace_periods() {
+    for (fault, expected) in [
+        (
+            QueueFault::GraceEndsEarly,
+            "during its grace period: Client",
+        ),
+        (QueueFault::RemovedInGrace, "during its grace period: Grace"),
+        (QueueFault::RemovedWithRoom, "but there was room"),
+        (QueueFault::GraceNeverUsedUp, "has grown from"),
+        (QueueFault::ExcessKept, "although the room is needed"),
+    ] {
+        inject_queue_fault(Some(fault));
+        let failure = with_low_space_twice("discard").oracle.failure.take();
+        inject_queue_fault(None);
+        assert!(
+            failure.as_ref().is_some_and(|it| it.contains(expected)),
+            "{fault:?}: {failure:?}"
+        );
+    }
+}

@@ -1,0 +1,49 @@
+//! When the cluster may have been short of room, and when it was free of other faults.
+
+/// A healthy cluster reacts to a change of its free space within this time.
+pub(super) const REACTION_MS: u64 = 3_000;
+
+#[derive(Default)]
+pub(super) struct Room {
+    /// Each period lasts until the nodes must know that the space is free again.
+    short_ms: Vec<(u64, u64)>,
+    /// When the space of the last period was freed.
+    freed_ms: Option<u64>,
+    /// Since when a volume is at its reserve.
+    pub at_reserve_ms: Option<u64>,
+    /// The last time at which a node or link had a fault.
+    pub unhealthy_ms: u64,
+}
+
+impl Room {
+    pub(super) fn taken(&mut self, is_at_reserve: bool, now_ms: u64) {
+        self.end_period(now_ms);
+        self.short_ms.push((now_ms, u64::MAX));
+        self.at_reserve_ms = is_at_reserve.then_some(now_ms);
+    }
+
+    pub(super) fn freed(&mut self, now_ms: u64) {
+        self.freed_ms = Some(now_ms);
+        self.at_reserve_ms = None;
+    }
+
+    pub(super) fn sample(&mut self, is_healthy: bool, now_ms: u64) {
+        if !is_healthy {
+            self.unhealthy_ms = now_ms;
+        }
+        let since_ms = self.freed_ms.map(|at_ms| at_ms.max(self.unhealthy_ms));
+        if since_ms.is_some_and(|at_ms| now_ms >= at_ms + REACTION_MS) {
+            self.end_period(now_ms);
+        }
+    }
+
+    fn end_period(&mut self, now_ms: u64) {
+        if let Some((_, until_ms)) = self.freed_ms.take().and(self.short_ms.last_mut()) {
+            *until_ms = now_ms;
+        }
+    }
+
+    pub(super) fn may_be_short(&self, from_ms: u64, to_ms: u64) -> bool {
+        (self.short_ms.iter()).any(|(first_ms, last_ms)| *first_ms <= to_ms && from_ms <= *last_ms)
+    }
+}
