@@ -209,9 +209,11 @@ fn the_grace_period_joins_the_extra_configuration_unless_that_has_one() {
     );
     for ((values, expected), manifest) in cases.iter().zip(&rendered) {
         let config = manifest.config();
-        for text in ["</mqtt>", "</grace-period>", expected] {
-            assert_eq!(config.matches(text).count(), 1, "{text} with {values}");
-        }
+        assert_eq!(config.matches("</mqtt>").count(), 1, "{values}");
+        let (before, _) = config.split_once("</mqtt>").expect("the section");
+        let (_, queues) = before.rsplit_once("<mqtt>").expect("the section");
+        assert!(queues.contains(expected), "{values}");
+        assert_eq!(queues.matches("<grace-period>").count(), 1, "{values}");
     }
 }
 

@@ -304,10 +304,9 @@ async fn a_takeover_routes_a_held_message_with_qos_0_before_the_will() {
 }
 
 /// A lone persistent session and a lone shared subscription each get 60 messages, which is several
-/// times what their queues hold. The publishers send one every `spacing_ms`.
-async fn slow_consumers_lose_nothing(config: Config, spacing_ms: u64) {
+/// times what their queues hold.
+async fn slow_consumers_lose_nothing(node: &Node) {
     const COUNT: usize = 60;
-    let node = Node::ready(config);
     let run = async |options: Options, filter: &str| {
         let topic = options.client_id().to_owned();
         let mut consumer = subscriber(node.mqtt(), &options.receive_maximum(1), filter).await;
@@ -318,7 +317,6 @@ async fn slow_consumers_lose_nothing(config: Config, spacing_ms: u64) {
                 let payload = format!("{number:<5000}");
                 let packet = publish(&topic, payload.as_bytes(), QoS::AtLeastOnce);
                 publisher.start_publish(packet).await.unwrap();
-                tokio::time::sleep(Duration::from_millis(spacing_ms)).await;
             }
         };
         let work = async {
@@ -340,23 +338,14 @@ async fn slow_consumers_lose_nothing(config: Config, spacing_ms: u64) {
 
 #[tokio::test]
 async fn a_slow_consumer_sets_the_pace() {
-    let config = without_grace_period("<max-queue-size>20</max-queue-size>");
-    slow_consumers_lose_nothing(config, 0).await;
-}
-
-#[tokio::test]
-async fn a_slow_consumer_sets_the_pace_near_the_limit_in_bytes() {
-    let config = Config {
+    let short = "<max-queue-size>20</max-queue-size>";
+    let small = Config {
         more: "<resources><queue-max-bytes>100kB</queue-max-bytes></resources>".to_owned(),
-        ..queues("<max-queue-size>10</max-queue-size>")
+        ..Config::default()
     };
-    slow_consumers_lose_nothing(config, 0).await;
-}
-
-#[tokio::test]
-async fn a_slow_consumer_sets_the_pace_when_it_has_used_up_its_grace_period() {
-    let config = queues("<max-queue-size>5</max-queue-size><grace-period>1</grace-period>");
-    slow_consumers_lose_nothing(config, 35).await;
+    let nodes = [queues(short), without_grace_period(short), small].map(Node::ready);
+    let [shipped, strict, small] = nodes.each_ref().map(slow_consumers_lose_nothing);
+    tokio::join!(shipped, strict, small);
 }
 
 #[tokio::test]

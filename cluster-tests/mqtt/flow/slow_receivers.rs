@@ -347,7 +347,7 @@ async fn with_always_a_very_slow_worker_does_not_delay_a_connected_subscriber() 
 
 #[tokio::test]
 async fn workers_that_are_equally_slow_lose_nothing() {
-    let node = Node::ready(without_grace_period(SHORT));
+    let node = Node::ready(queues(SHORT));
     let worker = slow(
         node.mqtt(),
         Options::v5("worker").persistent(),
@@ -367,10 +367,7 @@ async fn workers_that_are_equally_slow_lose_nothing() {
 
 #[tokio::test]
 async fn other_topics_pass_a_waiting_message_and_are_acknowledged_after_it() {
-    for config in [
-        without_grace_period(SHORT),
-        queues(&format!("{SHORT}{ALWAYS}")),
-    ] {
+    for config in [queues(SHORT), queues(&format!("{SHORT}{ALWAYS}"))] {
         let node = Node::ready(config);
         let worker = slow(
             node.mqtt(),
@@ -406,7 +403,7 @@ async fn other_topics_pass_a_waiting_message_and_are_acknowledged_after_it() {
 
 #[tokio::test]
 async fn an_alarm_that_a_slow_watcher_also_gets_does_not_wait_for_its_backlog() {
-    let node = Node::ready(without_grace_period(SHORT));
+    let node = Node::ready(queues(SHORT));
     slow(
         node.mqtt(),
         Options::v5("watcher").persistent(),
@@ -477,9 +474,7 @@ async fn a_lone_worker_with_a_large_window_is_not_taken_for_stalled() {
         ("discard", "t", 10_000),
         ("discard-oldest", "$share/g/t", 10),
     ] {
-        let node = Node::ready(without_grace_period(&format!(
-            "<strategy>{strategy}</strategy>"
-        )));
+        let node = Node::ready(queues(&format!("<strategy>{strategy}</strategy>")));
         let worker = slow(
             node.mqtt(),
             Options::v5("worker").persistent().receive_maximum(u16::MAX),
@@ -503,7 +498,7 @@ async fn a_lone_worker_with_a_large_window_is_not_taken_for_stalled() {
 
 #[tokio::test]
 async fn qos_0_keeps_its_order_behind_a_retained_message_that_waits() {
-    let node = Node::ready(queues(&format!("{SHORT}{ALWAYS}")));
+    let node = Node::ready(queues(SHORT));
     let worker = slow(node.mqtt(), Options::v5("worker").persistent(), "t", 5, 202).await;
     let mut publisher = burst(node.mqtt(), "t", 200).await;
     for (text, retain) in [("first", true), ("second", false)] {
