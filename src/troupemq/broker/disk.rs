@@ -7,9 +7,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use crate::actor::ServerContext;
-use crate::actor::control::flush_times;
+use crate::actor::control::{flush_times, room_monitor};
 use crate::actor::flow::disk_budget::Allowance;
-use crate::actor::flow::excess_room;
 use crate::actor::mailbox::clock;
 use crate::cluster::PeerMessage;
 use crate::cluster::blocking::blocking;
@@ -41,7 +40,7 @@ struct Last {
 
 impl DiskMonitor {
     pub(crate) fn new(node: Arc<ServerContext>, storage: Arc<Storage>) -> Arc<Self> {
-        excess_room::listen(&node);
+        room_monitor::listen(&node);
         Arc::new(Self {
             node,
             storage,
@@ -87,7 +86,7 @@ impl DiskMonitor {
             DiskState::Full => (0, space.reserve_bytes),
             _ => (space.available_bytes, space.reserve_bytes),
         });
-        excess_room::sample(&self.node, cluster, disk);
+        room_monitor::sample(&self.node, cluster, disk);
         let Some((space, state)) = last.sample else {
             return;
         };

@@ -7,4 +7,6 @@ pub mod flush_times;
 #[doc(hidden)]
 pub mod memory_monitor;
 pub mod overload;
+#[doc(hidden)]
+pub mod room_monitor;
 mod skipped_events;

@@ -3,23 +3,17 @@
 //! It is the real memory and disk space, and what `stored-max-bytes` leaves. Each of them keeps a
 //! *margin* before the point at which messages are refused, and the fullest node decides.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use bytes::Bytes;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::cluster_budget::ClusterBudget;
 use super::memory_room::{self, MemoryStatus};
-use crate::actor::context::ServerContext;
-use crate::actor::mailbox::clock;
-use crate::cluster::{Cluster, ExcessRoom};
+use crate::cluster::ExcessRoom;
 use crate::replica::NodeId;
 use crate::signal::shortage::Shortage;
 
-/// A release without this service ignores its messages.
-const SERVICE: &str = "excess-room";
 /// Interval between reports to peers, unless the level changes.
 const REPORT_INTERVAL_MS: u64 = 1_000;
 /// Room counts as needed for this long after a refusal, because a large message can lack room that
@@ -43,13 +37,27 @@ enum Level {
 /// One resource of one node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-struct Space {
+pub(crate) struct Space {
     /// The bytes until messages are refused.
     free_bytes: u64,
     margin_bytes: u64,
 }
 
 impl Space {
+    pub(crate) fn of_disk(available_bytes: u64, reserve_bytes: u64) -> Self {
+        Self {
+            free_bytes: available_bytes,
+            margin_bytes: reserve_bytes.clamp(DISK_MARGIN_BYTES.0, DISK_MARGIN_BYTES.1),
+        }
+    }
+
+    pub(crate) fn of_stored(stored_bytes: u64, max_bytes: u64) -> Self {
+        Self {
+            free_bytes: max_bytes.saturating_sub(stored_bytes),
+            margin_bytes: max_bytes / 4,
+        }
+    }
+
     fn of_memory(status: &MemoryStatus) -> Self {
         Self {
             free_bytes: status.queue_room_bytes(),
@@ -75,7 +83,7 @@ impl Space {
 /// Nodes send it to each other as JSON, so its names must not change.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 #[serde(default)]
-struct Report {
+pub(crate) struct Report {
     /// `None` without a data volume.
     disk: Option<Space>,
     has_refused: bool,
@@ -85,6 +93,16 @@ impl Report {
     fn summary(&self) -> (Option<Level>, bool) {
         (self.disk.map(Space::level), self.has_refused)
     }
+}
+
+/// What one node knows without its peers' reports.
+#[derive(Debug, Default)]
+pub(crate) struct Sample {
+    pub disk: Option<Space>,
+    /// Of all live nodes.
+    pub memory: Vec<MemoryStatus>,
+    pub stored: Option<Space>,
+    pub mono_ms: u64,
 }
 
 /// This node's view of the room.
@@ -130,109 +148,101 @@ impl RoomSamples {
     pub(crate) fn note_refusal(&self) {
         self.has_refused.store(true, Ordering::Relaxed);
     }
-}
 
-/// Takes the reports of peers from now on.
-pub fn listen(node: &Arc<ServerContext>) {
-    let receiver = Arc::downgrade(node);
-    node.serve_calls(SERVICE, move |from, body| {
-        if let (Some(node), Ok(report)) = (receiver.upgrade(), serde_json::from_slice(&body)) {
-            let reports = &node.limits.excess_room.reports;
-            reports.set_peer_report(from, report, clock::now().mono_ms);
+    pub(crate) fn set_peer_report(&self, peer: NodeId, report: Report, mono_ms: u64) {
+        self.reports.set_peer_report(peer, report, mono_ms);
+    }
+
+    /// Recomputes the room, and passes that of each resource to `show`. Returns the report for the
+    /// peers, if one is due.
+    pub(crate) fn sample(
+        &self,
+        (node, sample): (NodeId, &Sample),
+        live_peers: &[NodeId],
+        show: impl Fn(&str, u64),
+    ) -> Option<Report> {
+        let mono_ms = sample.mono_ms;
+        let mut last = self.last.lock();
+        if self.has_refused.swap(false, Ordering::Relaxed) {
+            last.refused_until_ms = mono_ms + REFUSAL_MS;
         }
-        std::future::ready(Ok(Bytes::new()))
-    });
-}
-
-/// Recomputes the room. `disk` has the available bytes and the reserve of this node's volume.
-pub fn sample(node: &ServerContext, cluster: &Cluster, disk: Option<(u64, u64)>) {
-    let samples = &node.limits.excess_room;
-    let mono_ms = clock::now().mono_ms;
-    let peers = cluster.peers();
-    let mut last = samples.last.lock();
-    if samples.has_refused.swap(false, Ordering::Relaxed) {
-        last.refused_until_ms = mono_ms + REFUSAL_MS;
-    }
-    let own = Report {
-        disk: disk.map(|(free_bytes, reserve_bytes)| Space {
-            free_bytes,
-            margin_bytes: reserve_bytes.clamp(DISK_MARGIN_BYTES.0, DISK_MARGIN_BYTES.1),
-        }),
-        has_refused: mono_ms < last.refused_until_ms,
-    };
-    samples.reports.sample((node.id(), own), &peers, mono_ms);
-    let reports: Vec<Report> = samples
-        .reports
-        .with_reports(|all| all.iter().map(|(_, report)| *report).collect());
-    let memory = node.memory_room().statuses();
-    let stored = node.resources().stored_max_bytes.map(|max| Space {
-        free_bytes: max.saturating_sub(node.stored_bytes()),
-        margin_bytes: max / 4,
-    });
-    let resources: [(Shortage, &str, Vec<Space>); 3] = [
-        (
-            Shortage::Disk,
-            "disk",
-            reports.iter().filter_map(|report| report.disk).collect(),
-        ),
-        (
-            Shortage::Memory,
-            "memory",
-            memory.iter().map(Space::of_memory).collect(),
-        ),
-        (
-            Shortage::StoredBytes,
-            "stored-max-bytes",
-            stored.into_iter().collect(),
-        ),
-    ];
-    let mut worst = Level::Ample;
-    let mut shortage = None;
-    for (lacking, label, spaces) in resources {
-        let Some(room_bytes) = spaces.iter().map(|space| space.room_bytes()).min() else {
-            continue;
+        let own = Report {
+            disk: sample.disk,
+            has_refused: mono_ms < last.refused_until_ms,
         };
-        let gauge = node
-            .metrics
-            .disk
-            .grace_room_bytes
-            .with_label_values(&[label]);
-        gauge.set(i64::try_from(room_bytes).unwrap_or(i64::MAX));
-        worst = spaces.iter().map(|it| it.level()).fold(worst, Level::max);
-        shortage = shortage.or((room_bytes == 0).then_some(lacking));
-    }
-    // New sessions are refused at the memory mark, long before messages are.
-    let is_near_mark = memory.iter().any(|it| it.level != memory_room::Level::Ok);
-    last.room = Some(ExcessRoom {
-        is_needed: worst >= Level::Needed
-            || is_near_mark
-            || reports.iter().any(|report| report.has_refused),
-        shortage,
-    });
-    samples
-        .is_scarce
-        .store(worst >= Level::Scarce, Ordering::Relaxed);
-    report(node, &mut last, own, &peers, mono_ms);
-}
-
-fn report(node: &ServerContext, last: &mut Last, own: Report, peers: &[NodeId], mono_ms: u64) {
-    let is_due = last.reported.is_none_or(|(reported, at_ms)| {
-        mono_ms.saturating_sub(at_ms) >= REPORT_INTERVAL_MS || reported.summary() != own.summary()
-    });
-    if !is_due || peers.is_empty() {
-        return;
-    }
-    last.reported = Some((own, mono_ms));
-    let body = Bytes::from(serde_json::to_vec(&own).unwrap_or_default());
-    for peer in peers {
-        // A peer that misses the report gets the next one.
-        let _ = node.notify(*peer, SERVICE, body.clone());
+        self.reports.sample((node, own), live_peers, mono_ms);
+        let (disks, has_refused): (Vec<Space>, bool) = self.reports.with_reports(|all| {
+            let disks = all.iter().filter_map(|(_, it)| it.disk).collect();
+            (disks, all.iter().any(|(_, it)| it.has_refused))
+        });
+        let memory: Vec<Space> = sample.memory.iter().map(Space::of_memory).collect();
+        let mut worst = Level::Ample;
+        let mut shortage = None;
+        for (lacking, resource, spaces) in [
+            (Shortage::Disk, "disk", &disks[..]),
+            (Shortage::Memory, "memory", &memory),
+            (
+                Shortage::StoredBytes,
+                "stored-max-bytes",
+                sample.stored.as_slice(),
+            ),
+        ] {
+            let Some(room_bytes) = spaces.iter().map(|it| it.room_bytes()).min() else {
+                continue;
+            };
+            show(resource, room_bytes);
+            worst = spaces.iter().map(|it| it.level()).fold(worst, Level::max);
+            shortage = shortage.or((room_bytes == 0).then_some(lacking));
+        }
+        // New sessions are refused at the memory mark, long before messages are.
+        let is_near_mark = (sample.memory.iter()).any(|it| it.level != memory_room::Level::Ok);
+        last.room = Some(ExcessRoom {
+            is_needed: worst >= Level::Needed || is_near_mark || has_refused,
+            shortage,
+        });
+        self.is_scarce
+            .store(worst >= Level::Scarce, Ordering::Relaxed);
+        let is_due = last.reported.is_none_or(|(reported, at_ms)| {
+            mono_ms.saturating_sub(at_ms) >= REPORT_INTERVAL_MS
+                || reported.summary() != own.summary()
+        });
+        if is_due {
+            last.reported = Some((own, mono_ms));
+        }
+        is_due.then_some(own)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn each_volume_has_its_own_margin_and_the_fullest_decides() {
+        let small = |available_mib: u64| Space::of_disk(available_mib << 20, 16 << 20);
+        let large = Sample {
+            disk: Some(Space::of_disk(50 << 30, 1 << 30)),
+            ..Sample::default()
+        };
+        for (disk, has_refused, is_needed, shortage) in [
+            (small(16), false, false, None),
+            (small(16), true, true, None),
+            (small(15), false, true, None),
+            (small(4), false, true, Some(Shortage::Disk)),
+        ] {
+            let samples = RoomSamples::default();
+            let disk = Some(disk);
+            samples.set_peer_report(2, Report { disk, has_refused }, 0);
+            samples.sample((1, &large), &[2], |_, _| {});
+            assert_eq!(
+                samples.room(),
+                Some(ExcessRoom {
+                    is_needed,
+                    shortage
+                })
+            );
+        }
+    }
 
     #[test]
     fn a_report_is_read_from_its_text() {

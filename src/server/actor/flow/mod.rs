@@ -5,8 +5,7 @@ pub(crate) mod broadcasts;
 mod cluster_budget;
 pub mod credits;
 pub mod disk_budget;
-#[doc(hidden)]
-pub mod excess_room;
+pub(crate) mod excess_room;
 #[doc(hidden)]
 pub mod flush_time;
 pub mod load;

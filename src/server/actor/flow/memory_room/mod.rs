@@ -141,7 +141,7 @@ impl MemoryRoom {
     }
 
     /// The last samples of this node and its live peers.
-    pub(super) fn statuses(&self) -> Vec<MemoryStatus> {
+    pub(crate) fn statuses(&self) -> Vec<MemoryStatus> {
         self.budget
             .with_reports(|all| all.iter().map(|(_, status)| *status).collect())
     }
