@@ -11,6 +11,7 @@ use crate::harness::memory_limit::MIB;
 use crate::harness::node::{Node, private_hosts};
 use crate::harness::permit::{Weight, acquire};
 use crate::harness::skipped::leave_out;
+use crate::harness::{SOON, wait};
 
 #[tokio::test]
 async fn clients_with_unread_bytes_are_disconnected_when_sockets_take_the_reserve() {
@@ -26,10 +27,10 @@ async fn clients_with_unread_bytes_are_disconnected_when_sockets_take_the_reserv
     };
     write("memory.max", (1024 * MIB).to_string());
     set_sockets(0);
-    // At this rate, the node needs minutes to read what the publishers send.
+    // At this rate, the node needs many minutes to read what the publishers send.
     let mut node = Node::new(Config {
         more: "<restrictions><incoming-bandwidth-throttling>1000</incoming-bandwidth-throttling>\
-               </restrictions>"
+               </restrictions><resources><memory-budget>16MiB</memory-budget></resources>"
             .into(),
         ..Config::default()
     });
@@ -41,7 +42,7 @@ async fn clients_with_unread_bytes_are_disconnected_when_sockets_take_the_reserv
     node.start();
     let mut quiet = Client::connect(node.mqtt(), &Options::v5("quiet")).await;
     let mut publishers = Vec::new();
-    for _ in 0..4 {
+    for _ in 0..30 {
         publishers.push(Client::connect(node.mqtt(), &Options::v5("")).await);
     }
     for publisher in &mut publishers {
@@ -49,9 +50,10 @@ async fn clients_with_unread_bytes_are_disconnected_when_sockets_take_the_reserv
     }
 
     set_sockets(510);
-    for publisher in &mut publishers {
-        publisher.closed().await;
-    }
+    // A thirty-second of the budget may stay unread, which is the backlog of eleven publishers.
+    wait::until("the other publishers are disconnected", SOON, || {
+        (node.metric("com_hivemq_networking_connections_current") <= 12.0).then_some(())
+    });
     assert!(node.stderr().contains("the socket buffers take"));
     quiet.ping().await;
 }

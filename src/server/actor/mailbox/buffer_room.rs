@@ -76,8 +76,9 @@ impl BufferRoom {
     /// memory, and always the floor.
     pub(crate) fn sample_sockets(&self, held_bytes: u64) {
         let lacking = self.spare_bytes.load(Relaxed).min(0).unsigned_abs();
-        let above_floor = held_bytes.saturating_sub(self.floor_bytes() as u64);
-        self.socket_excess.set(above_floor.min(lacking));
+        let floor = self.floor_bytes() as u64;
+        let excess = held_bytes.saturating_sub(floor).min(lacking);
+        self.socket_excess.set(excess, floor / 2);
     }
 
     /// The present limit of a buffer that may hold `max_bytes` while the whole budget is available.
@@ -226,7 +227,7 @@ mod tests {
         {
             room.sample(spare, 0);
             room.sample_sockets(held);
-            let freed = (0..1000).take_while(|_| room.socket_excess.free(1));
+            let freed = (0..1000).filter(|_| room.socket_excess.free(1, 0));
             assert_eq!(freed.count(), excess, "{spare} spare, {held} held");
         }
     }

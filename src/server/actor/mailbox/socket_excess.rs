@@ -3,7 +3,8 @@
 //! Each socket can hold a minimum whatever its allowance, and the kernel fills the receive buffer of
 //! a socket that is not read. Only closing the socket frees that memory. So while the sum is above
 //! its limit, the hubs *sweep* their connections, and those that hold bytes close until the excess
-//! is freed.
+//! is freed. The first bytes of each direction are exempt, so that stalled subscribers do not cost a
+//! busy publisher its connection, or the reverse.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU32, AtomicU64};
@@ -17,12 +18,18 @@ pub(crate) struct SocketExcess {
     sampled_bytes: AtomicU64,
     /// The part of that which no socket has freed yet.
     left_bytes: AtomicU64,
+    /// The unread and the unsent bytes that are still exempt.
+    exempt_bytes: [AtomicU64; 2],
     samples_since_sweep: AtomicU32,
     sweeps: AtomicU32,
 }
 
 impl SocketExcess {
-    pub(super) fn set(&self, bytes: u64) {
+    /// `exempt_bytes` applies to each direction.
+    pub(super) fn set(&self, bytes: u64, exempt_bytes: u64) {
+        for exempt in &self.exempt_bytes {
+            exempt.store(exempt_bytes, Relaxed);
+        }
         let sampled = self.sampled_bytes.swap(bytes, Relaxed);
         let left = self.left_bytes.swap(bytes, Relaxed);
         let freed_nothing = sampled > 0 && left == sampled;
@@ -43,12 +50,18 @@ impl SocketExcess {
     }
 
     /// Whether a socket that holds these bytes must close. They then count as freed.
-    pub(crate) fn free(&self, bytes: u64) -> bool {
-        let reduce = |left: u64| (left > 0).then(|| left.saturating_sub(bytes));
-        self.left_bytes
-            .fetch_update(Relaxed, Relaxed, reduce)
-            .is_ok()
+    pub(crate) fn free(&self, unread_bytes: u64, unsent_bytes: u64) -> bool {
+        let [unread, unsent] = &self.exempt_bytes;
+        let is_exempt = |exempt, bytes| bytes == 0 || reduce(exempt, bytes);
+        !(is_exempt(unread, unread_bytes) && is_exempt(unsent, unsent_bytes))
+            && reduce(&self.left_bytes, unread_bytes + unsent_bytes)
     }
+}
+
+/// Returns false if nothing was left.
+fn reduce(left: &AtomicU64, bytes: u64) -> bool {
+    let less = |left: u64| (left > 0).then(|| left.saturating_sub(bytes));
+    left.fetch_update(Relaxed, Relaxed, less).is_ok()
 }
 
 #[cfg(test)]
@@ -56,16 +69,25 @@ mod tests {
     use super::*;
 
     #[test]
+    fn stalled_subscribers_do_not_cost_a_publisher_its_connection() {
+        let excess = SocketExcess::default();
+        excess.set(1000, 100);
+        assert_eq!([(); 3].map(|()| excess.free(0, 60)), [false, false, true]);
+        assert!(!excess.free(500, 0) && !excess.free(0, 0));
+        assert!(excess.free(500, 0));
+    }
+
+    #[test]
     fn a_sweep_is_repeated_at_once_only_if_it_has_freed_something() {
         let excess = SocketExcess::default();
         let sweeps_after = |samples, bytes| {
-            (0..samples).for_each(|_| excess.set(bytes));
+            (0..samples).for_each(|_| excess.set(bytes, 0));
             excess.sweeps()
         };
         assert_eq!(sweeps_after(3, 0), 0);
         assert_eq!(sweeps_after(RETRY_SAMPLES, 100), 1);
         assert_eq!(sweeps_after(1, 100), 2);
-        assert!(excess.free(10));
+        assert!(excess.free(10, 0));
         assert_eq!(sweeps_after(1, 100), 3);
     }
 }

@@ -207,9 +207,11 @@ impl SocketLimit {
         if !excess.exists() {
             return false;
         }
-        let unread_bytes = rustix::io::ioctl_fionread(stream).unwrap_or(0);
-        let bytes = unread_bytes + self.unsent_bytes(stream);
-        if bytes <= SOCKET_BYTES_MIN as u64 || !excess.free(bytes) {
+        let unread_bytes = rustix::io::ioctl_fionread(stream)
+            .ok()
+            .filter(|bytes| *bytes > SOCKET_BYTES_MIN as u64)
+            .unwrap_or(0);
+        if !excess.free(unread_bytes, self.unsent_bytes(stream)) {
             return false;
         }
         crate::warn_limited!(
@@ -343,7 +345,12 @@ mod tests {
     async fn a_socket_with_unsent_bytes_is_reset_only_while_all_sockets_hold_too_much() {
         let (mut stream, mut client) = pair(-1).await;
         let room = Arc::clone(&stream.limit.as_ref().unwrap().room);
-        room.sample_sockets(1 << 30);
+        // Other sockets take the exempt bytes.
+        let exceed = || {
+            room.sample_sockets(1 << 30);
+            assert!(!room.socket_excess.free(1 << 20, 1 << 20));
+        };
+        exceed();
         stream.write_all(&[0; 4096]).await.unwrap();
         client.read_exact(&mut [0; 4096]).await.unwrap();
         assert!(!stream.reset_for_memory(), "it has sent everything");
@@ -360,7 +367,7 @@ mod tests {
         }
         room.sample_sockets(0);
         assert!(!stream.reset_for_memory());
-        room.sample_sockets(1 << 30);
+        exceed();
         assert!(stream.reset_for_memory() && !room.socket_excess.exists());
     }
 
