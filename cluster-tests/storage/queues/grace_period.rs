@@ -123,9 +123,10 @@ async fn abandoned_sessions_give_way_to_a_subscriber_in_its_grace_period() {
         let mut client = Client::connect(node.mqtt(), &Options::v5(id).persistent()).await;
         expect(&mut client, 0..count).await;
     }
-    for _ in 20..150 {
-        assert_eq!(next_reason(&mut reports).await, "Grace Period Ended");
-    }
+    assert_eq!(next_reason(&mut reports).await, "Grace Period Ended");
+    wait::until("the removed messages are counted", SOON, || {
+        (node.metric(DROPPED) > 130.0).then_some(())
+    });
 }
 
 #[tokio::test]

@@ -24,7 +24,11 @@ pub(super) fn set_shortage(
     let Some(room) = node.hooks.excess_room() else {
         return;
     };
-    let can_make_room = || (node.shards.iter()).any(|it| it.state.read().has_expired_excess());
+    let has_expired = |it: &Arc<Shard>| {
+        let now_ms = it.clock.measured_ms().unwrap_or(0);
+        it.state.read().has_expired_excess(now_ms)
+    };
+    let can_make_room = || node.shards.iter().any(has_expired);
     let shortage = room.shortage.filter(|_| !can_make_room());
     let command = shard.state.read().shortage_command(shortage);
     if let Some(command) = command
@@ -44,7 +48,8 @@ pub(super) fn drop_commands(node: &ClusterState, shard: &Shard, outage: &Outage)
     if !is_needed || shard.outbox_bytes() >= shard.outbox_bytes_max() / EXPIRE_OUTBOX_FRACTION {
         return Vec::new();
     }
-    let commands = shard.state.read().drop_excess_commands();
+    let now_ms = shard.clock.measured_ms().unwrap_or(0);
+    let commands = shard.state.read().drop_excess_commands(now_ms);
     // An outage does not count towards a grace period.
     if !commands.is_empty() && outage.delays_expiry(node, shard) {
         return Vec::new();

@@ -167,7 +167,7 @@ impl State {
         };
         let has_periods = self.rules.has(since::GRACE_PERIODS);
         let entries = if has_periods {
-            self.expired_excess(owner)
+            self.expired_excess(owner, scope.now_ms)
         } else {
             excess.held.entries
         };

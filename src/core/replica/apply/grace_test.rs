@@ -46,8 +46,8 @@ fn causes(events: &[Event]) -> Vec<Option<Shortage>> {
 /// Removes all expired excess, and returns the number of reports.
 fn make_room(bench: &mut Bench) -> usize {
     let mut reports = 0;
-    while bench.state.has_expired_excess() {
-        for command in bench.state.drop_excess_commands() {
+    while bench.state.has_expired_excess(0) {
+        for command in bench.state.drop_excess_commands(0) {
             let causes = causes(&bench.run(command).1);
             assert!(!causes.is_empty());
             assert!(causes.iter().all(|it| *it == Some(Shortage::GraceEnded)));
@@ -147,12 +147,21 @@ fn only_expired_excess_gives_way() {
 }
 
 #[test]
+fn a_period_ends_in_an_idle_shard() {
+    let mut bench = with_absence(false);
+    send(&mut bench, &session("a"), 30, false);
+    let last_ms = bench.state.head.last_at_ms;
+    assert!(!bench.state.has_expired_excess(last_ms + 29_000));
+    assert_eq!(bench.state.drop_excess_commands(last_ms + 30_000).len(), 1);
+}
+
+#[test]
 fn a_return_overtakes_the_removal_and_reject_keeps_everything() {
     for reject in [false, true] {
         let mut bench = with_absence(false);
         send(&mut bench, &session("a"), 90, false);
         bench.pass(30_000);
-        assert!(bench.state.has_expired_excess());
+        assert!(bench.state.has_expired_excess(0));
         if reject {
             bench.run(Command::SetLimits(StoredLimits {
                 queue_bytes_max: u64::MAX,
@@ -161,7 +170,7 @@ fn a_return_overtakes_the_removal_and_reject_keeps_everything() {
         } else {
             bench.connect(connect("a", ON));
         }
-        assert!(!bench.state.has_expired_excess());
+        assert!(!bench.state.has_expired_excess(0));
         let owner = session("a");
         bench.run(Extension::DropExcess { owner }.into());
         assert_eq!(bench.queued_seqs("a").len(), 90);

@@ -46,6 +46,10 @@ pub struct Grace {
     pub is_recovering: bool,
 }
 
+fn takes_bursts(clock: GraceClock, active_ms: u64, is_offline: bool) -> bool {
+    !is_offline && clock.now_ms.saturating_sub(active_ms) < BURST_IDLE_MAX_MS
+}
+
 impl State {
     pub(crate) fn queue_and_head(&self, owner: &QueueOwner) -> Option<(&Queue, &QueueHead)> {
         match owner {
@@ -100,7 +104,7 @@ impl State {
         let lacks_bytes = queue.lacks_bytes(bytes, bounds);
         let no_room = self.excesses.shortage;
         let is_in_grace = !clock.has_passed(active_ms) && !excess.is_used_up();
-        let is_burst = arrival == Arrival::Burst && self.takes_bursts(active_ms, is_offline);
+        let is_burst = arrival == Arrival::Burst && takes_bursts(clock, active_ms, is_offline);
         let follows_burst = (queue.entries.back()).is_some_and(|it| it.seq() <= excess.burst_seq);
         let len = self.len_for_limit(owner, queue, &excess);
         let is_at_limit = if has_periods {
@@ -196,9 +200,10 @@ impl State {
         }
     }
 
-    /// `grace_clock`, unless the simulator has injected a fault.
-    fn removal_clock(&self) -> GraceClock {
+    /// `grace_clock` at `now_ms`, because an idle shard has no entry that would advance its time.
+    fn removal_clock(&self, now_ms: u64) -> GraceClock {
         let mut clock = self.grace_clock();
+        clock.now_ms = clock.now_ms.max(now_ms);
         if is_queue_fault(QueueFault::RemovedInGrace) {
             clock.grace_ms = 0;
         }
@@ -218,10 +223,6 @@ impl State {
         } else {
             (changed_ms.max(excess.active_ms), false)
         }
-    }
-
-    fn takes_bursts(&self, active_ms: u64, is_offline: bool) -> bool {
-        !is_offline && self.head.last_at_ms.saturating_sub(active_ms) < BURST_IDLE_MAX_MS
     }
 
     /// Whether a queue has no room for a published message of `bytes`.
@@ -304,46 +305,49 @@ impl State {
 
     /// The number of a queue's entries that may be removed when their room is needed. With
     /// `reject`, a queue keeps all that it has accepted.
-    pub(crate) fn expired_excess(&self, owner: &QueueOwner) -> u32 {
+    pub(crate) fn expired_excess(&self, owner: &QueueOwner, now_ms: u64) -> u32 {
         let (Some((queue, head)), Some(mut excess)) =
             (self.queue_and_head(owner), self.excesses.get(owner))
         else {
             return 0;
         };
         let (active_ms, is_offline) = self.activity(owner, &excess);
-        if self.queues.rejects()
-            || !(excess.is_used_up() || self.removal_clock().has_passed(active_ms))
-        {
+        let clock = self.removal_clock(now_ms);
+        if self.queues.rejects() || !(excess.is_used_up() || clock.has_passed(active_ms)) {
             return 0;
         }
-        if !self.takes_bursts(active_ms, is_offline) {
+        if !takes_bursts(clock, active_ms, is_offline) {
             excess.exempt = 0;
         }
         (self.len_for_limit(owner, queue, &excess)).saturating_sub(head.limit)
     }
 
     /// The queues that `DropExcess` would shorten, with the number of their expired entries.
-    fn queues_with_expired_excess(&self) -> impl Iterator<Item = (&QueueOwner, &Queue, u32)> {
+    fn queues_with_expired_excess(
+        &self,
+        now_ms: u64,
+    ) -> impl Iterator<Item = (&QueueOwner, &Queue, u32)> {
         let candidates =
-            (!self.queues.rejects()).then(|| self.excesses.expired(self.removal_clock()));
-        candidates.into_iter().flatten().filter_map(|owner| {
-            let entries = self.expired_excess(owner);
+            (!self.queues.rejects()).then(|| self.excesses.expired(self.removal_clock(now_ms)));
+        candidates.into_iter().flatten().filter_map(move |owner| {
+            let entries = self.expired_excess(owner, now_ms);
             let queue = self.queue_of(owner).filter(|_| entries > 0)?;
             queue.excess_slots().next_back()?;
             Some((owner, queue, entries))
         })
     }
 
+    /// `now_ms` is in shard time.
     #[doc(hidden)]
-    pub fn has_expired_excess(&self) -> bool {
-        self.queues_with_expired_excess().next().is_some()
+    pub fn has_expired_excess(&self, now_ms: u64) -> bool {
+        self.queues_with_expired_excess(now_ms).next().is_some()
     }
 
     /// The next commands that make room for other messages.
     #[doc(hidden)]
-    pub fn drop_excess_commands(&self) -> Vec<Command> {
+    pub fn drop_excess_commands(&self, now_ms: u64) -> Vec<Command> {
         let mut batch = Held::default();
-        self.queues_with_expired_excess()
+        self.queues_with_expired_excess(now_ms)
             .map_while(|(owner, queue, entries)| {
                 let has_room = batch.fits(BATCH_MAX);
                 let average_bytes = queue.bytes() / queue.counted().max(1) as u64;
