@@ -175,9 +175,12 @@ impl SharedSubscription {
             is_limited = true;
             let (entries, bytes) = self.backlog_max(stall.checks, backlogs.len());
             let limits = (entries + burst.unwrap_or(0) as usize, bytes);
+            let size = self.dispatcher.size_of_keys(keys);
+            // The grace period delays drops, but not the deliveries to a member that has capacity.
             // With `reject`, no message that was accepted may be dropped.
-            let is_done = fits(self.dispatcher.size_of_keys(keys), limits)
+            let is_done = fits(size, self.queue_max())
                 || self.keep_keys(*member, keys)
+                || fits(size, limits)
                 || self.node.resources().reject_when_full
                 || self.shorten_backlog(keys, stall.first_new, limits);
             let stalls = self.keyed.as_mut().filter(|_| is_done);
