@@ -14,12 +14,10 @@ use crate::harness::trio::Trio;
 use crate::harness::{SOON, wait};
 use crate::mqtt::flow::queues;
 
-fn node(strategy: &str, resources: &str) -> Node {
+fn node(inside: &str, resources: &str) -> Node {
     Node::ready(Config {
         more: format!("<resources>{resources}</resources>"),
-        ..queues(&format!(
-            "<max-queue-size>3</max-queue-size><strategy>{strategy}</strategy>"
-        ))
+        ..queues(&format!("<max-queue-size>3</max-queue-size>{inside}"))
     })
 }
 
@@ -55,12 +53,15 @@ async fn assert_queued(address: SocketAddr, client_id: &str, marks: &str) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_queue_is_limited_in_bytes_under_each_strategy() {
     let _permit = acquire(Weight::Node);
-    for (strategy, last, kept, lost) in [
-        ("discard", Success, "ab", b'c'),
-        ("discard-oldest", Success, "bc", b'a'),
-        ("reject", QuotaExceeded, "ab", b'c'),
+    for (strategy, grace_period, last, kept, lost) in [
+        ("discard", "", Success, "ab", b'c'),
+        ("discard-oldest", NO_GRACE_PERIOD, Success, "bc", b'a'),
+        // In its grace period, a queue removes no message that it took.
+        ("discard-oldest", "", Success, "ab", b'c'),
+        ("reject", "", QuotaExceeded, "ab", b'c'),
     ] {
-        let node = node(strategy, "<queue-max-bytes>100kB</queue-max-bytes>");
+        let strategy = format!("<strategy>{strategy}</strategy>{grace_period}");
+        let node = node(&strategy, "<queue-max-bytes>100kB</queue-max-bytes>");
         leave_subscribed(node.mqtt(), "away", "t").await;
         let mut watcher = Client::connect(node.mqtt(), &Options::v5("watcher")).await;
         watcher.subscribe("$dropped/#", QoS::AtLeastOnce).await;
@@ -133,7 +134,7 @@ async fn reject_refuses_publishers_on_every_node_until_the_queue_has_capacity() 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn all_queues_together_are_limited_and_accept_again_after_a_drain() {
     let _permit = acquire(Weight::Node);
-    let node = node("discard", "<stored-max-bytes>250kB</stored-max-bytes>");
+    let node = node("", "<stored-max-bytes>250kB</stored-max-bytes>");
     leave_subscribed(node.mqtt(), "one", "1").await;
     leave_subscribed(node.mqtt(), "two", "2").await;
     let mut live = Client::connect(node.mqtt(), &Options::v5("live")).await;
