@@ -19,6 +19,8 @@ struct Seen {
     has_subscribed: bool,
     /// The label of each topic's last payload.
     labels: BTreeMap<String, String>,
+    /// The labels of QoS 0 messages that the disk reserve may have kept from being retained.
+    unretained: BTreeSet<String>,
 }
 
 impl LastValues {
@@ -34,6 +36,12 @@ impl LastValues {
                 .labels
                 .insert(topic.to_owned(), label.to_owned());
         }
+    }
+
+    /// Such a message is newer than the stored one, so no correction replaces it.
+    pub(super) fn may_be_unretained(&mut self, client: usize, label: &str) {
+        let seen = self.0.entry(client).or_default();
+        seen.unretained.insert(label.to_owned());
     }
 
     pub(super) fn left(&mut self, client: usize) {
@@ -57,6 +65,7 @@ impl LastValues {
                 let Profile { id, filters, .. } = &profiles[*client];
                 let last = seen.labels.get(topic);
                 let is_owed = (seen.has_subscribed || last.is_some())
+                    && last.is_none_or(|last| !seen.unretained.contains(last))
                     && filters.iter().any(|(filter, _)| matches(filter, topic));
                 if is_owed && last != Some(&label) {
                     return Err(format!(
@@ -72,7 +81,7 @@ impl LastValues {
                 .iter()
                 .filter(|(topic, _)| deleted.contains(topic.as_str()))
             {
-                if !last.is_empty() {
+                if !last.is_empty() && !seen.unretained.contains(last) {
                     let id = &profiles[*client].id;
                     return Err(format!(
                         "{id} is left with {last} on {topic}, whose value is deleted"

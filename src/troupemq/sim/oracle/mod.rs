@@ -523,6 +523,14 @@ impl Oracle {
                 } else if publish.topic.starts_with("$dropped/") {
                     self.dropped(publish, message, now_ms)
                 } else {
+                    let published = &self.messages[message];
+                    if published.qos == QoS::AtMostOnce
+                        && published.retain
+                        && !publish.retain
+                        && self.room.may_be_at_reserve(published.first_sent_ms, now_ms)
+                    {
+                        self.last_values.may_be_unretained(client, &label);
+                    }
                     self.arrived.insert(message);
                     self.check_refusal(message);
                     self.message_delivered(client, node, publish, message, packet_id, now_ms)

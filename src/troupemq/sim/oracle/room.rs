@@ -5,8 +5,9 @@ pub(super) const REACTION_MS: u64 = 3_000;
 
 #[derive(Default)]
 pub(super) struct Room {
-    /// Each period lasts until the nodes must know that the space is free again.
-    short_ms: Vec<(u64, u64)>,
+    /// Each period lasts until the nodes must know that the space is free again. The flag is set if
+    /// a volume was at its reserve.
+    short_ms: Vec<(u64, u64, bool)>,
     /// When the space of the last period was freed.
     freed_ms: Option<u64>,
     /// Since when a volume is at its reserve.
@@ -18,7 +19,7 @@ pub(super) struct Room {
 impl Room {
     pub(super) fn taken(&mut self, is_at_reserve: bool, now_ms: u64) {
         self.end_period(now_ms);
-        self.short_ms.push((now_ms, u64::MAX));
+        self.short_ms.push((now_ms, u64::MAX, is_at_reserve));
         self.at_reserve_ms = is_at_reserve.then_some(now_ms);
     }
 
@@ -38,12 +39,22 @@ impl Room {
     }
 
     fn end_period(&mut self, now_ms: u64) {
-        if let Some((_, until_ms)) = self.freed_ms.take().and(self.short_ms.last_mut()) {
+        if let Some((_, until_ms, _)) = self.freed_ms.take().and(self.short_ms.last_mut()) {
             *until_ms = now_ms;
         }
     }
 
     pub(super) fn may_be_short(&self, from_ms: u64, to_ms: u64) -> bool {
-        (self.short_ms.iter()).any(|(first_ms, last_ms)| *first_ms <= to_ms && from_ms <= *last_ms)
+        self.flags_between(from_ms, to_ms).next().is_some()
+    }
+
+    pub(super) fn may_be_at_reserve(&self, from_ms: u64, to_ms: u64) -> bool {
+        self.flags_between(from_ms, to_ms).any(|is_set| is_set)
+    }
+
+    fn flags_between(&self, from_ms: u64, to_ms: u64) -> impl Iterator<Item = bool> {
+        (self.short_ms.iter())
+            .filter(move |(first_ms, last_ms, _)| *first_ms <= to_ms && from_ms <= *last_ms)
+            .map(|(.., is_at_reserve)| *is_at_reserve)
     }
 }
