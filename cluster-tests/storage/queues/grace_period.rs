@@ -288,3 +288,26 @@ async fn the_directory_with_queues_beyond_their_limits_is_served() {
         expect(&mut client, numbers).await;
     }
 }
+
+#[tokio::test]
+async fn the_directory_with_grace_periods_is_served() {
+    let mut node = Node::new(Config::default());
+    unpack("grace-period-1", &node);
+    let shards = records::stored(&node);
+    for (owner, key, format) in [
+        ("backend", &b"\x07"[..], 1),
+        ("backend", b"\x1bbackend", 6),
+        ("device", b"\x2fdevice", 1),
+        ("$share/workers/jobs", b"\x2b\0\0\0\x07workersjobs", 6),
+    ] {
+        let shard = &shards[usize::from(shard_of(owner))];
+        let found = shard.get(key).map(|value| value[0]);
+        assert_eq!(found, Some(format), "{key:?}");
+    }
+    node.start();
+    for (id, numbers) in [("backend", 1..6), ("member", 1..6), ("device", 1..2)] {
+        let mut client = Client::connect(node.mqtt(), &Options::v5(id).persistent()).await;
+        assert!(client.session_present(), "{id}");
+        expect(&mut client, numbers).await;
+    }
+}
