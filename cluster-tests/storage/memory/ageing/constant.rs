@@ -11,7 +11,9 @@ use crate::harness::{SOON, wait};
 use crate::storage::disk::tree;
 
 pub(super) async fn levels_off(scale: Scale) {
-    let Some(mut trio) = nodes::start(scale) else {
+    // A round stands for a day, so its groups end before the next one does.
+    let wait = "<shared-subscriptions><member-wait>1</member-wait></shared-subscriptions>";
+    let Some(mut trio) = nodes::start(scale, wait) else {
         return;
     };
     let round = |number| Round {

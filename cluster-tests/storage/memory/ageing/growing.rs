@@ -25,7 +25,7 @@ use crate::tools::load::fleet_failover::survives_a_kill_and_a_rolling_restart;
 const ROUNDS: usize = 2;
 
 pub(super) async fn is_refused_and_survives(scale: Scale) {
-    let Some(mut trio) = nodes::start(scale) else {
+    let Some(mut trio) = nodes::start(scale, "") else {
         return;
     };
     let mut steps = Steps(Instant::now());

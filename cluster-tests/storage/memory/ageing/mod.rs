@@ -15,7 +15,7 @@ use crate::harness::permit::Weight;
 struct Scale {
     weight: Weight,
     limit_bytes: u64,
-    /// The rounds with constant live state.
+    /// The rounds with constant live state. Each third of them must span a journal.
     rounds: usize,
     /// The devices of one round. As many clients connect at a time.
     devices: usize,
@@ -31,7 +31,7 @@ mod heavy {
     const SMALL: Scale = Scale {
         weight: Weight::Cluster,
         limit_bytes: 256 * MIB,
-        rounds: 9,
+        rounds: 12,
         devices: 60,
         sessions: 900,
         deleted: 600,

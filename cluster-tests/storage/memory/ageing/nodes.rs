@@ -15,9 +15,13 @@ use crate::tools::load::fleet_failover::shipped_cluster;
 
 pub const WITHIN: Duration = Duration::from_secs(300);
 
-/// `None` if the test is skipped.
-pub(super) fn start(scale: Scale) -> Option<Trio> {
+/// `mqtt` has further elements for `<mqtt>`. `None` if the test is skipped.
+pub(super) fn start(scale: Scale, mqtt: &str) -> Option<Trio> {
     let mut trio = shipped_cluster(scale.weight);
+    for node in &mut trio.nodes {
+        let files = node.config.files.as_mut().expect("the node's files");
+        files.config = files.config.replace("</mqtt>", &format!("{mqtt}</mqtt>"));
+    }
     trio.limit_memory(scale.limit_bytes).then(|| {
         trio.start_all();
         trio
