@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use troupemq_mqtt::Packet;
 use troupemq_mqtt::QoS::{AtLeastOnce, ExactlyOnce};
-use troupemq_mqtt::ReasonCode::QuotaExceeded;
+use troupemq_mqtt::ReasonCode::{QuotaExceeded, ServerUnavailable};
 
 use crate::harness::client::{Client, ConnectError, Options, publish, user_property};
 use crate::harness::config::Config;
@@ -100,6 +100,12 @@ async fn the_mark_refuses_new_items_with_their_cause_and_one_setting_moves_it() 
 
     let new = Options::v5("new").persistent();
     assert!(connect(node.mqtt(), &new).await.is_none());
+    let new_v3 = Options::v3("new").persistent();
+    let refused = Client::try_connect(node.mqtt(), &new_v3).await.err();
+    assert!(
+        matches!(&refused, Some(ConnectError::Refused(it)) if it.reason_code == ServerUnavailable),
+        "{refused:?}"
+    );
     let mut retained = publish("more", b"1", AtLeastOnce);
     retained.retain = true;
     publisher.start_publish(retained).await.unwrap();
@@ -247,21 +253,49 @@ async fn a_flood_of_connections_is_refused_and_a_known_device_still_connects() {
         return;
     }
     node.start();
-    let files = rustix::process::Resource::Nofile;
-    let mut limit = rustix::process::getrlimit(files);
-    limit.current = limit.maximum;
-    rustix::process::setrlimit(files, limit).unwrap();
     let known = Options::v5("known").persistent();
     work(node.mqtt(), &known).await;
     let mut publisher = Client::connect(node.mqtt(), &Options::v5("publisher")).await;
     fill(&node, &mut publisher, 500_000).await;
 
-    let will = "x".repeat(6_000);
+    let flood = flood(&node, 0, 6_000).await;
+    assert!(flood.len() > 500, "{}", flood.len());
+    work(node.mqtt(), &known).await;
+
+    survives_the_end_of(&node, flood).await;
+}
+
+#[tokio::test]
+async fn large_wills_that_are_due_together_get_no_node_killed() {
+    let _permit = acquire(Weight::Node);
+    let mut node = Node::new(Config::default());
+    if !node.limit_memory(160 * MIB) {
+        return;
+    }
+    node.start();
+    let mut clients = Vec::new();
+    // Connects on their way count too, so the first refusal can come early.
+    wait::until_async("the memory is full", 3 * SOON, async || {
+        let more = flood(&node, clients.len(), 60_000).await;
+        clients.extend(more);
+        (node.metric(FULL) == 1.0).then_some(())
+    })
+    .await;
+    survives_the_end_of(&node, clients).await;
+}
+
+/// Connects clean sessions with Wills of this size until one is refused.
+async fn flood(node: &Node, first: usize, will_bytes: usize) -> Vec<Option<Client>> {
+    let files = rustix::process::Resource::Nofile;
+    let mut limit = rustix::process::getrlimit(files);
+    limit.current = limit.maximum;
+    rustix::process::setrlimit(files, limit).unwrap();
+    let will = "x".repeat(will_bytes);
     let mut flood = Vec::new();
     while flood.iter().all(Option::is_some) {
         assert!(flood.len() < 10_000, "no connection is refused");
         let mut connects = tokio::task::JoinSet::new();
-        for number in (flood.len()..).take(32) {
+        for number in (first + flood.len()..).take(32) {
             let options = Options::v5(&number.to_string())
                 .keep_alive(0)
                 .will("gone", &will, 0);
@@ -270,12 +304,19 @@ async fn a_flood_of_connections_is_refused_and_a_known_device_still_connects() {
         }
         flood.extend(connects.join_all().await);
     }
-    assert!(flood.len() > 1_000, "{}", flood.len());
-    work(node.mqtt(), &known).await;
+    flood
+}
 
+async fn survives_the_end_of(node: &Node, flood: Vec<Option<Client>>) {
     drop(flood);
     wait::until("the connections have ended", 3 * SOON, || {
-        (counted(&node, "wills") == 0).then_some(())
+        (counted(node, "wills") == 0).then_some(())
     });
+    wait::until_async("the node serves a new client", 3 * SOON, async || {
+        Client::try_connect(node.mqtt(), &Options::v5("later"))
+            .await
+            .ok()
+    })
+    .await;
     assert_eq!(node.memory_limit().oom_kills(), 0);
 }

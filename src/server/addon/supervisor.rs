@@ -114,8 +114,8 @@ impl AddonRenderer {
                     "Check the connector with `troupemq connector list`, or enlarge its queue.",
                 ),
                 (None, _) => (
-                    "its subscriber is too slow or has been away for too long",
-                    "Make it read faster, delete its session if it is abandoned, or raise max-queue-size. A grace-period helps a persistent session that returns.",
+                    "its subscriber keeps falling behind or has been away for too long",
+                    "Make it read faster, delete its session if it is abandoned, or raise max-queue-size. For a persistent session that catches up, set a grace-period or a longer one.",
                 ),
             };
             let receiver = name.chars().take(NAME_CHARS_MAX).collect::<String>();

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::actor::context::ServerContext;
-use crate::actor::flow::memory_room::{Level, MemoryStatus};
+use crate::actor::flow::memory_room::{Level, MemoryStatus, WILL_COPIES};
 use crate::actor::mailbox::clock;
 use crate::cluster::Cluster;
 use crate::cluster::clock::sleep_aligned;
@@ -91,6 +91,7 @@ impl Monitor {
         let after_failure = (own_connection_bytes + of_peers) / survivors;
         let shards = cluster.local_shards();
         let mut stored: Footprint = shards.iter().map(|shard| shard.footprint()).sum();
+        let will_copy_bytes = WILL_COPIES * stored.wills;
         if self.node.disk.is_absent() {
             // The payloads, and a record for each item, are in memory too.
             stored = stored + stored;
@@ -99,7 +100,7 @@ impl Monitor {
         MemoryStatus {
             limit_bytes: measured.limit_bytes,
             mark_bytes: self.node.resources().memory_mark.of(measured.limit_bytes),
-            used_bytes: measured.used_bytes + socket_bytes,
+            used_bytes: measured.used_bytes + socket_bytes + will_copy_bytes,
             stored,
             connection_bytes: after_failure.max(own_connection_bytes),
             own_connection_bytes,

@@ -21,6 +21,9 @@ messages, or give the nodes more memory";
 /// A session with its Will, or a retained value, of up to this size is ordinary for a device. Known
 /// devices can replace them when the cluster has no room for growth.
 pub(crate) const ORDINARY_BYTES: u64 = 8 * 1024;
+/// A Will that is published is copied into a record, and that into the storage engine. All Wills can
+/// be due at once, so the memory for these copies counts as used.
+pub(crate) const WILL_COPIES: u64 = 2;
 /// The kernel's structures for one socket, without its buffers.
 const SOCKET_BYTES: u64 = 3_500;
 /// A connection with its socket, but without its session.

@@ -198,7 +198,11 @@ fn describe(kind: &'static str) -> (&'static str, &'static str) {
         "channels" => (kind, "delete old ones with `troupemq channel delete`"),
         "wills" => ("Wills", "make them smaller"),
         "connections" => (kind, "add nodes"),
-        "queues" => ("queued messages", ABANDONED),
+        "queues" => (
+            "queued messages",
+            "bring back the subscribers that `troupemq queues` lists, delete old sessions with \
+             `troupemq client abandoned`",
+        ),
         _ => (kind, ABANDONED),
     }
 }
