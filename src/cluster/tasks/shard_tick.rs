@@ -73,6 +73,7 @@ async fn tick(node: Arc<ClusterState>) {
     let mut flush_at = aligned_deadline(FLUSH_INTERVAL);
     let flushing = Arc::new(AtomicBool::new(false));
     let mut logged: Vec<Logged> = node.groups.iter().map(|_| Logged::default()).collect();
+    let mut reclaim = excess::Reclaim::default();
     let mut meta_changed = node.meta.watch();
     loop {
         tokio::select! {
@@ -90,6 +91,7 @@ async fn tick(node: Arc<ClusterState>) {
             flush_state(&node, &flushing);
         }
         node.unconsumed.store(unconsumed(&node), Ordering::Relaxed);
+        let can_make_room = reclaim.is_possible(&node);
         for ((shard, in_flight), outage) in node.shards.iter().zip(&in_flight).zip(&outages) {
             set_limits(&node, shard, in_flight);
             configure(&node, shard, in_flight);
@@ -97,7 +99,7 @@ async fn tick(node: Arc<ClusterState>) {
             restart_waits(&node, shard, in_flight);
             outage.tick(&node, shard);
             if shard.leads() {
-                excess::set_shortage(&node, shard, in_flight);
+                excess::set_shortage(&node, shard, in_flight, can_make_room);
                 expire(&node, shard, in_flight, outage);
                 end_dead(&node, shard, in_flight);
                 if trim || shard.outbox_bytes() >= TRIM_BYTES {

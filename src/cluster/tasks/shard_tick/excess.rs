@@ -10,26 +10,48 @@ use parking_lot::Mutex;
 
 use super::outage::Outage;
 use super::{EXPIRE_OUTBOX_FRACTION, InFlight, submit};
+use crate::env::clock::monotonic_ms;
 use crate::fault_injection::{QueueFault, is_queue_fault};
 use crate::replica::Command;
 use crate::shard::Shard;
 use crate::state::ClusterState;
+
+/// The time that the samples get to show the room that removed excess has freed. A disk frees it
+/// only with the next flushes.
+const SETTLE_MS: u64 = 10_000;
+
+/// Whether the removal of expired excess can still make room.
+#[derive(Default)]
+pub(super) struct Reclaim {
+    until_ms: u64,
+}
+
+impl Reclaim {
+    /// Call this at each tick, so that it sees the excess before any leader removes it.
+    pub(super) fn is_possible(&mut self, node: &ClusterState) -> bool {
+        let has_expired = |it: &Arc<Shard>| {
+            let now_ms = it.clock.measured_ms().unwrap_or(0);
+            it.state.read().has_expired_excess(now_ms)
+        };
+        let now_ms = monotonic_ms();
+        if node.shards.iter().any(has_expired) {
+            self.until_ms = now_ms + SETTLE_MS;
+        }
+        now_ms < self.until_ms
+    }
+}
 
 /// Tells the shard whether the cluster has room for new excess.
 pub(super) fn set_shortage(
     node: &Arc<ClusterState>,
     shard: &Arc<Shard>,
     in_flight: &Arc<Mutex<InFlight>>,
+    can_make_room: bool,
 ) {
     let Some(room) = node.hooks.excess_room() else {
         return;
     };
-    let has_expired = |it: &Arc<Shard>| {
-        let now_ms = it.clock.measured_ms().unwrap_or(0);
-        it.state.read().has_expired_excess(now_ms)
-    };
-    let can_make_room = || node.shards.iter().any(has_expired);
-    let shortage = room.shortage.filter(|_| !can_make_room());
+    let shortage = room.shortage.filter(|_| !can_make_room);
     let command = shard.state.read().shortage_command(shortage);
     if let Some(command) = command
         && !std::mem::replace(&mut in_flight.lock().shortage, true)
