@@ -267,6 +267,40 @@ async fn a_backlog_keeps_its_order_while_connections_also_end_without_a_message(
 }
 
 #[tokio::test]
+async fn a_backlog_keeps_its_order_if_only_the_ping_behind_a_qos_0_message_is_answered() {
+    let (accept, accepted) = std::sync::mpsc::channel();
+    let (publishing, published) = std::sync::mpsc::sync_channel::<()>(0);
+    let count = Arc::new(AtomicUsize::new(0));
+    let counted = Arc::clone(&count);
+    // One connection ends after the second batch, and the next one at its first message.
+    let port = scripted_with(
+        move || (counted.load(Ordering::Relaxed) == 3).then_some(Duration::from_millis(200)),
+        move |body| match count.fetch_add(1, Ordering::Relaxed) {
+            1 | 2 => Some(NO_ANSWER),
+            3 => None,
+            _ => {
+                _ = accept.send(body[body.len() - 1..].to_vec());
+                _ = published.recv();
+                Some(0)
+            }
+        },
+    );
+    let (node, _extension) = start(port, "", &topic("t", "PUB", ""), "");
+    let mut near = connect(node.mqtt(), "near").await;
+    near.publish("t", b"0", AtLeastOnce).await;
+    let first = accepted.recv_timeout(SOON).unwrap();
+    for (payload, qos) in [(b"1", AtLeastOnce), (b"2", AtLeastOnce), (b"x", AtMostOnce)] {
+        near.publish("t", payload, qos).await;
+    }
+    let is_queued = || connector_metric(&node, CONNECTOR, "backlog_messages") == 4.0;
+    wait::until("all are queued", SOON, || is_queued().then_some(()));
+    drop(publishing);
+    wait_drained(&node, CONNECTOR);
+    let all = std::iter::once(first).chain(accepted.try_iter());
+    assert_eq!(count_in_order(all), 3);
+}
+
+#[tokio::test]
 async fn a_missing_acknowledgement_makes_a_dead_letter_only_if_a_later_one_comes() {
     let (receive, received) = std::sync::mpsc::channel();
     let mut is_down = true;

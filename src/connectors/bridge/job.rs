@@ -30,6 +30,7 @@ pub(super) struct Job {
     unconfirmed: VecDeque<usize>,
     ends_with_qos_0: bool,
     has_pinged: bool,
+    is_ping_answered: bool,
     outcome: Outcome,
     reply: oneshot::Sender<Outcome>,
 }
@@ -60,6 +61,7 @@ impl Job {
             unconfirmed: VecDeque::new(),
             ends_with_qos_0: false,
             has_pinged: false,
+            is_ping_answered: false,
             outcome,
             reply,
         }
@@ -133,9 +135,8 @@ impl Job {
     }
 
     pub fn pings_answered(&mut self) {
-        if self.has_pinged {
-            self.confirm_before(usize::MAX);
-        }
+        self.is_ping_answered = self.has_pinged;
+        self.confirm_last();
     }
 
     pub fn acknowledged(&mut self, index: usize, code: ReasonCode) {
@@ -145,6 +146,7 @@ impl Job {
         }
         self.confirm_before(index);
         self.answered(index, code);
+        self.confirm_last();
     }
 
     /// Applies the code of a DISCONNECT, if it can only mean one message.
@@ -192,13 +194,55 @@ impl Job {
 
     /// The connection has ended.
     pub fn abort(mut self, cause: Cause, reason: String) {
+        // These messages show that only the unacknowledged ones hang.
+        if self.is_ping_answered && cause == Cause::TimedOut {
+            self.confirm_before(usize::MAX);
+        }
         self.outcome.failure = Some((cause, reason));
         self.finish();
+    }
+
+    /// A broker can answer the ping before it has stored the earlier messages. If the connection
+    /// ended then, those would count as refused, and later ones could overtake them.
+    fn confirm_last(&mut self) {
+        if self.is_ping_answered && self.unacknowledged == 0 {
+            self.confirm_before(usize::MAX);
+        }
     }
 
     fn confirm_before(&mut self, end: usize) {
         while let Some(index) = self.unconfirmed.pop_front_if(|index| *index < end) {
             self.answered(index, ReasonCode::Success);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The verdicts of a QoS 1 and a QoS 0 message, if only the ping is answered before `end`.
+    fn verdicts(end: impl FnOnce(Job)) -> Vec<Verdict> {
+        let (reply, mut outcome) = oneshot::channel();
+        let mut job = Job::new(VecDeque::new(), vec![1, 2], vec![Verdict::Retry; 2], reply);
+        job.sent(0, true);
+        job.sent(1, false);
+        assert!(job.take_ping());
+        job.pings_answered();
+        end(job);
+        outcome.try_recv().unwrap().verdicts
+    }
+
+    #[test]
+    fn a_qos_0_message_does_not_overtake_one_that_a_lost_connection_leaves_unacknowledged() {
+        let aborted = |cause| verdicts(|job| job.abort(cause, String::new()));
+        assert_eq!(aborted(Cause::Unclear), [Verdict::Retry, Verdict::Retry]);
+        assert_eq!(aborted(Cause::TimedOut), [Verdict::Retry, Verdict::Done]);
+        let acknowledged = verdicts(|mut job| {
+            job.acknowledged(0, ReasonCode::Success);
+            assert!(job.is_answered());
+            job.finish();
+        });
+        assert_eq!(acknowledged, [Verdict::Done, Verdict::Done]);
     }
 }
