@@ -1,5 +1,6 @@
 //! `TROUPEMQ_MAJORITY_WAIT`: a node delays its stop while the majority needs it.
 
+use rustix::process::Signal;
 use troupemq_mqtt::{QoS, ReasonCode};
 
 use super::{set_env, start_nodes, wait_voters};
@@ -69,6 +70,17 @@ async fn a_needed_node_serves_until_the_missing_one_votes_again() {
         nodes[2].launch();
         nodes[2].wait_ready();
     }
+}
+
+#[test]
+fn a_peer_that_froze_just_before_the_signal_is_waited_for() {
+    let _permit = acquire(Weight::Cluster);
+    let mut nodes = nodes(3, LONG);
+    nodes[0].signal(Signal::STOP);
+    nodes[2].terminate();
+    wait_shown(&nodes[2], "node3", "node1");
+    nodes[0].signal(Signal::CONT);
+    assert!(nodes[2].wait_ended().success());
 }
 
 #[tokio::test]

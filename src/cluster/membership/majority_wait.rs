@@ -42,10 +42,12 @@ pub async fn wait(node: &ClusterState) {
             "the wait has reached its limit; stopping although the majority needs this node"
         );
     }
+    // No peer may count on this node any more, whatever its ticket.
+    publish(node, &StopRequest::default());
 }
 
 async fn wait_without_limit(node: &ClusterState, transport: &Transport, limit: Duration) {
-    let known = peers(node, transport).into_values();
+    let known = peers(node, transport, 0).into_values();
     let last = known.filter_map(|peer| peer.ticket).max().unwrap_or(0);
     let mut request = StopRequest {
         ticket: last.saturating_add(1),
@@ -65,7 +67,8 @@ async fn wait_without_limit(node: &ClusterState, transport: &Transport, limit: D
         // Before the first decision too, because the peers' tickets arrive on other connections.
         sleep(POLL_INTERVAL).await;
         let own = (request.ticket, node.id);
-        let missing = missing_voters(own, &peers(node, transport), &voter_sets(node));
+        let now = peers(node, transport, published_ms);
+        let missing = missing_voters(own, &now, &voter_sets(node));
         if missing.is_empty() || is_in_outage(node) {
             return;
         }
@@ -104,13 +107,15 @@ fn is_in_outage(node: &ClusterState) -> bool {
 struct Peer {
     /// It is connected, or `meta` has not yet declared it dead.
     may_run: bool,
-    /// It is connected, has caught up, and has its data and so its votes.
+    /// It has read this node's ticket, still answers, has caught up, and has its data and so its
+    /// votes.
     is_ready: bool,
     /// See `StopRequest::ticket`.
     ticket: Option<u64>,
 }
 
-fn peers(node: &ClusterState, transport: &Transport) -> BTreeMap<NodeId, Peer> {
+/// `published_ms` is when this node sent its ticket.
+fn peers(node: &ClusterState, transport: &Transport, published_ms: u64) -> BTreeMap<NodeId, Peer> {
     let ticket = |id: NodeId| {
         if transport.version(id) < STOP_REQUESTS_SINCE {
             return drain::is_draining(node, id).then_some(0);
@@ -122,6 +127,8 @@ fn peers(node: &ClusterState, transport: &Transport) -> BTreeMap<NodeId, Peer> {
         let has_data = !node.refills.lock().is_empty(id, monotonic_ms());
         has_data
             && transport.connected(id)
+            && transport.messages_read_ms(id) > published_ms
+            && drain::is_responsive(node, id)
             && node.visibility.read(|tracker| tracker.is_peer_serving(id))
     };
     let members = node.meta.members().into_iter();
