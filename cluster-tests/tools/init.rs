@@ -395,6 +395,37 @@ fn renewal_leaves_a_certificate_that_it_cannot_or_must_not_sign() {
 }
 
 #[test]
+fn renewal_refuses_a_misplaced_certificate() {
+    let renew = "troupemq init renew";
+    let machine = Machine::init(&format!("troupemq init cluster --nodes {NODES} --secure"));
+    machine.succeeds("cp conf/node2/node.crt conf/node2/node.key conf/node1");
+    machine.succeeds("cp conf/node3/node.crt conf/node3/server.crt; cp -a conf/node1 own");
+    let of_node2 = "node.crt: it is for node2, but config.xml is that of node1";
+    machine.fails(renew, 1, of_node2);
+    machine.fails(renew, 1, "node3/server.crt: it is a copy of a node.crt");
+    let renew_copy = format!("{renew} --output own --ca-keys conf");
+    machine.fails(&renew_copy, 1, of_node2);
+    machine.succeeds("cmp own/node.crt conf/node1/node.crt");
+}
+
+#[test]
+fn renewal_reads_files_saved_on_windows_and_keeps_what_was_appended() {
+    let machine = Machine::init("troupemq init secure --host localhost");
+    machine.succeeds("cat conf/ca.crt >>conf/server.crt");
+    machine.succeeds(r"sed -i '1s/^/\xef\xbb\xbf/; s/$/\r/' conf/*.crt conf/*.key");
+    machine.succeeds("cp -a conf old; troupemq init renew");
+    machine.succeeds("troupemq config check conf/config.xml");
+    let blocks = |folder: &str| -> Vec<String> {
+        let text = machine.succeeds(&format!("cat {folder}/server.crt")).stdout;
+        let blocks = text.split("-----BEGIN").skip(1);
+        blocks.map(|block| block.replace('\r', "")).collect()
+    };
+    let (old, new) = (blocks("old"), blocks("conf"));
+    assert_ne!(old[0], new[0]);
+    assert_eq!(old[1..], new[1..]);
+}
+
+#[test]
 fn a_renewed_certificate_does_not_outlast_its_ca() {
     if interop_skipped("faketime") {
         return;

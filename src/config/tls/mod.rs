@@ -46,6 +46,8 @@ pub use node::{Fault, NodeConfig};
 pub use node_loader::NodeLoader;
 pub use server::Resumption;
 pub use store::Material;
+#[doc(hidden)]
+pub use store::pem as pem_text;
 
 use super::settings::TlsSettings;
 #[doc(hidden)]

@@ -317,7 +317,7 @@ fn open_jks(
 
 /// Returns the text of a PEM file without indentation and byte order marks, which concatenation may
 /// leave anywhere. `None` if the file is not PEM. Arbitrary text may precede a section.
-pub(super) fn pem(bytes: &[u8]) -> Option<Vec<u8>> {
+pub fn pem(bytes: &[u8]) -> Option<Vec<u8>> {
     let text = text::decode_lossy(bytes);
     text.contains("-----BEGIN ").then(|| {
         // A file that lacks its last line break runs into the next one.

@@ -14,9 +14,11 @@ use tokio_rustls::rustls::pki_types::pem::PemObject;
 use x509_parser::prelude::{FromDer, X509Certificate, X509Name};
 
 use super::certificates::{NODE, Profile, SERVER, ca_parameters};
+use super::files::CONFIG;
 use super::{Error, random_text};
-use crate::cli::write_line;
-use crate::config::tls::names;
+use crate::cli::{sections, write_line};
+use crate::config::process_env;
+use crate::config::tls::{names, pem_text};
 
 const NEXT_STEP: &str = "
 If a node reads a copy of these files, replace that copy. Running nodes load them within ten seconds.
@@ -86,17 +88,29 @@ fn renew(
     key_folders: &[PathBuf],
 ) -> Result<Option<String>, String> {
     let path = folder.join(profile.certificate);
-    let chain = read_certificates(&path)?;
+    let text = read(&path)?;
+    let chain = certificates(&text);
     let (der, old) = chain
         .first()
         .and_then(|der| Some((der, parse(der)?)))
         .ok_or("it contains no certificate in PEM; restore it from a copy")?;
     let ca_name = common_name(old.issuer());
-    if !ca_name.starts_with(profile.ca_name) {
+    let is_issuer = |it: &&Profile| ca_name.starts_with(it.ca_name);
+    let Some(issued_as) = [&SERVER, &NODE].into_iter().find(is_issuer) else {
         return Ok(None);
+    };
+    if issued_as.certificate != profile.certificate {
+        return Err(format!(
+            "it is a copy of a {}; restore the right file",
+            issued_as.certificate
+        ));
+    }
+    let own_names = names::of(der);
+    if profile.certificate == NODE.certificate {
+        check_node_name(folder, &own_names)?;
     }
     let ca_path = folder.join(profile.ca_certificate);
-    let trusted = read_certificates(&ca_path)?;
+    let trusted = certificates(&read(&ca_path)?);
     let ca = trusted
         .iter()
         .filter_map(|der| parse(der))
@@ -120,7 +134,7 @@ fn renew(
     let failed = |error: rcgen::Error| error.to_string();
     let issuer = Issuer::new(ca_parameters(ca_name).map_err(failed)?, ca_key);
     let mut subject = profile
-        .subject(common_name(old.subject()), names::of(der))
+        .subject(common_name(old.subject()), own_names)
         .map_err(failed)?;
     let note = if subject.not_after > ca_end {
         subject.not_after = ca_end;
@@ -129,9 +143,42 @@ fn renew(
         ""
     };
     let certificate = subject.signed_by(&key, &issuer).map_err(failed)?;
-    replace(&path, &certificate.pem())
+    replace(&path, &with_first_certificate(&text, &certificate.pem()))
         .map_err(|error| format!("cannot replace the file: {error}"))?;
     Ok(Some(format!("{}{note}", subject.not_after.date())))
+}
+
+/// Refuses the certificate of another node. The configuration says whose folder it is, because a
+/// node's own copy can have any name. A configuration that does not load here says nothing.
+fn check_node_name(folder: &Path, found: &[String]) -> Result<(), String> {
+    if found.iter().any(|name| folder.ends_with(name)) {
+        return Ok(());
+    }
+    let Ok(config) = sections::schema().load(&folder.join(CONFIG), process_env) else {
+        return Ok(());
+    };
+    let cluster = &config.loaded.settings.cluster;
+    let node = &cluster.node_name;
+    match &cluster.tls {
+        Some(tls) if tls.hostname_verification && !names::is_for(found, &tls.names_of(node)) => {
+            Err(format!(
+                "it is for {}, but {CONFIG} is that of {node}; restore the {} and {} of {node}",
+                names::listed(found),
+                NODE.certificate,
+                NODE.key
+            ))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Keeps what a user has added to the file, such as the CA or the key.
+fn with_first_certificate(text: &str, certificate: &str) -> String {
+    let around = text
+        .split_once("-----BEGIN CERTIFICATE-----")
+        .and_then(|(before, rest)| Some((before, rest.split_once("-----END CERTIFICATE-----")?.1)));
+    let (before, after) = around.unwrap_or_default();
+    [before, certificate, after.trim_start()].concat()
 }
 
 fn find_ca_key(
@@ -163,15 +210,22 @@ fn read_key(path: &Path, certificate: &X509Certificate<'_>) -> Result<KeyPair, S
         })
 }
 
-fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
-    let text = read(path)?;
-    Ok(CertificateDer::pem_slice_iter(text.as_bytes())
+fn certificates(text: &str) -> Vec<CertificateDer<'static>> {
+    CertificateDer::pem_slice_iter(text.as_bytes())
         .map_while(Result::ok)
-        .collect())
+        .collect()
 }
 
+/// Reads a PEM file as a node does. Any other file counts as empty.
 fn read(path: &Path) -> Result<String, String> {
-    fs::read_to_string(path).map_err(|error| format!("cannot read {}: {error}", path.display()))
+    let bytes =
+        fs::read(path).map_err(|error| format!("cannot read {}: {error}", path.display()))?;
+    let text = pem_text(&bytes).unwrap_or_default();
+    // To `KeyPair::from_pem`, an empty line is the end of a header.
+    Ok(String::from_utf8_lossy(&text)
+        .split_inclusive('\n')
+        .filter(|line| *line != "\n")
+        .collect())
 }
 
 fn parse(der: &[u8]) -> Option<X509Certificate<'_>> {
