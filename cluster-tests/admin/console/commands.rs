@@ -741,6 +741,7 @@ fn credentials_https_and_wrong_addresses_are_explained() {
         2,
         "add --url",
     );
+    assert_failed(&troupemq(&["ban", "list", "--data", "d"]), 1, "--url");
     let local = troupemq(&["queues", "--data", node.data().to_str().unwrap()]);
     assert_eq!(
         local.stdout, "all queues are empty\n",

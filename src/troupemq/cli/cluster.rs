@@ -141,8 +141,9 @@ pub fn run(arguments: ClusterArgs) -> ExitCode {
     })
 }
 
-/// Names the data directories of `troupemq local`, or those directly below the given one.
-fn with_hint(error: &CallError, data: &Path) -> String {
+/// Adds other ways to reach a node: the data directories of `troupemq local` or directly below the
+/// given one, or else the REST API.
+pub(super) fn with_hint(error: &CallError, data: &Path) -> String {
     if !matches!(
         error,
         CallError::NoDirectory { .. } | CallError::NotRunning { .. }
@@ -160,7 +161,7 @@ fn with_hint(error: &CallError, data: &Path) -> String {
         .map(|path| format!("--data {}", path.display()))
         .collect();
     if options.is_empty() {
-        error.to_string()
+        format!("{error}; for a node on another machine, set --url to its REST API")
     } else {
         format!("{error}; try {}", Vec::from_iter(options).join(" or "))
     }

@@ -99,6 +99,7 @@ fn query(data: &Path, command: admin::Command) -> ExitCode {
             ExitCode::FAILURE
         }
         Err(error) => {
+            let error = super::cluster::with_hint(&error, data);
             write_line(&mut io::stderr(), format_args!("troupemq: {error}"));
             ExitCode::FAILURE
         }
