@@ -109,6 +109,30 @@ class SetupTest(unittest.TestCase):
         self.assertIn("k8s/try.sh", self.make("--dry-run", "try-kubernetes").stdout)
         self.assertEqual(self.make().returncode, 0)
 
+    def test_cargo_refuses_another_system_before_the_build(self) -> None:
+        command = ["cargo", "tree", "--offline", "--target", "aarch64-apple-darwin"]
+        environment = {name: value for name, value in os.environ.items() if not name.endswith("RUSTFLAGS")}
+        result = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, check=False)
+        self.assertRegex(result.stderr, "Unrecognized option.*needs Linux.*docker compose up --build")
+
+    def test_the_image_has_the_console_only_for_compose(self) -> None:
+        """Runs the Dockerfile's build step on the files that .dockerignore admits."""
+        source = self.folder / "source"
+        for name in re.findall(r"^!(?!src$)(.*)", (ROOT / ".dockerignore").read_text(), re.MULTILINE):
+            (source / name).parent.mkdir(parents=True, exist_ok=True)
+            (source / name).symlink_to(ROOT / name)
+        self.fake("rsync", 'shift $(($# - 2)); mkdir -p "$2"; cp -RL "$1." "$2"')
+        self.fake("cargo", "mkdir -p target/fast; cp /bin/true target/fast/troupemq")
+        self.fake("strip", 'cp "$3" "$2"')
+        for config, expected in (("trial", "trial.xml"), ("", "config.xml"), ("postgresql", "config.xml")):
+            root = self.folder / f"root-{config}"
+            environment = {"PATH": f"{self.folder}/bin:/usr/bin:/bin", "BUILD": "quick", "CONFIG": config}
+            command = [source / "config/container/build.sh", self.folder / "cache", root]
+            subprocess.run(command, cwd=self.folder, env=environment, check=True)
+            self.assertEqual((root / "opt/hivemq/conf/config.xml").read_text(), (ROOT / "config/container" / expected).read_text())
+        builds = re.findall(r"^cargo .*", (self.folder / "cache/Linux/calls").read_text(), re.MULTILINE)
+        self.assertEqual(builds, [BUILD, BUILD, f"{BUILD} --features postgresql"])
+
     def test_one_message_names_all_missing_tools(self):
         self.fake("perl", "exit 2")
         self.assertEqual(self.missing("build"), ["c++", "perl"])
