@@ -1,12 +1,17 @@
-//! Broadcasts wait for each other on their way into stored queues.
+//! Broadcasts wait for each other on their way to their receivers.
 
-use troupemq_mqtt::QoS::ExactlyOnce;
+use rustix::process::Signal;
+use troupemq_mqtt::QoS::{AtLeastOnce, AtMostOnce, ExactlyOnce};
 use troupemq_mqtt::ReasonCode;
 
 use super::abandoned::abandon;
 use crate::admin::backup::api::lone_node;
 use crate::admin::rest::api::Api;
 use crate::harness::client::{Client, Options, publish};
+use crate::harness::config::Config;
+use crate::harness::large;
+use crate::harness::memory_limit::MIB;
+use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 
 /// Such a message is acknowledged when it is in the outbox, before it is in the queues.
@@ -44,4 +49,42 @@ async fn a_qos_2_broadcast_of_a_persistent_session_waits_until_earlier_ones_are_
     for number in 0..MESSAGES {
         assert_eq!(device.text().await, number.to_string());
     }
+}
+
+/// Offline sessions get no copy at QoS 0, but each message keeps the list of them until its commit.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_burst_of_retained_messages_for_many_subscribers_takes_little_memory() {
+    const SESSIONS: usize = 1_500;
+    const PUBLISHERS: usize = 16;
+    const MESSAGES: usize = 250;
+    let _permit = acquire(Weight::Node);
+    let mut node = Node::new(Config::default());
+    if !node.limit_memory(256 * MIB) {
+        return;
+    }
+    node.start();
+    abandon(node.mqtt(), SESSIONS, 0).await;
+    let (peak_before, _) = node.memory_bytes();
+    let mut publishers = Vec::new();
+    for number in 0..PUBLISHERS {
+        publishers.push(large::connect(node.mqtt(), &Options::v5(&number.to_string())).await);
+    }
+    // All bursts are in the sockets when the node reads the first.
+    node.signal(Signal::STOP);
+    for publisher in &mut publishers {
+        for _ in 0..MESSAGES {
+            let mut packet = publish("all", b"on", AtMostOnce);
+            packet.retain = true;
+            publisher.start_publish(packet).await.unwrap();
+        }
+    }
+    node.signal(Signal::CONT);
+    for publisher in &mut publishers {
+        let code = publisher.publish_retained("all", b"off", AtLeastOnce).await;
+        assert_eq!(code, ReasonCode::Success);
+    }
+    let mut reader = Client::subscribed(node.mqtt(), &Options::v5("reader"), &["all"]).await;
+    assert_eq!(reader.text().await, "off");
+    let grown_mib = (node.memory_bytes().0 - peak_before) / large::MIB;
+    assert!(grown_mib < 64, "the peak grew by {grown_mib} MiB");
 }

@@ -1,7 +1,8 @@
-//! Bounds the memory of broadcasts that are on their way into stored queues.
+//! Bounds the memory of broadcasts that are on their way to their receivers.
 //!
-//! A small message for thousands of queues takes megabytes on every node: in its commands, its
-//! unwritten entries and its reports. Such messages wait for each other, and others pass them.
+//! A small message for thousands of stored queues takes megabytes on every node: in its commands,
+//! its unwritten entries and its reports. One that waits for its retention keeps the list of its
+//! receivers. Such messages wait for each other, and others pass them.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -12,10 +13,10 @@ use tokio::sync::oneshot;
 
 use super::receiver_window::{Usage, Wait};
 
-/// A message for this many stored queues is a broadcast.
+/// A message for this many queues is a broadcast.
 pub(crate) const QUEUES_MIN: usize = 128;
-/// What one copy takes until it is written.
-const COPY_BYTES: usize = 512;
+/// What a copy for a stored queue takes until it is written.
+pub(crate) const COPY_BYTES: usize = 512;
 const OVERRUN_FACTOR: usize = 4;
 
 /// The broadcasts that this node has admitted, and those that wait.
@@ -45,13 +46,12 @@ pub(crate) struct Permit {
 }
 
 impl Broadcasts {
-    /// Admits a message for this many queues. `has_turn` is `None` if it cannot wait.
+    /// Admits a message that takes `bytes` on its way. `has_turn` is `None` if it cannot wait.
     pub(crate) fn admit(
         self: &Arc<Self>,
-        queues: usize,
+        bytes: usize,
         has_turn: Option<bool>,
     ) -> Result<Permit, Wait> {
-        let bytes = queues * COPY_BYTES;
         let mut state = self.state.lock();
         if let Some(has_turn) = has_turn
             && !(state.has_room(0) && (has_turn || state.waiting.is_empty()))
@@ -119,10 +119,10 @@ mod tests {
     fn broadcasts_above_the_limit_pass_one_at_a_time_in_order() {
         let broadcasts = Arc::<Broadcasts>::default();
         broadcasts.set_max(COPY_BYTES);
-        let offer = |has_turn| broadcasts.admit(1_000, Some(has_turn));
+        let offer = |has_turn| broadcasts.admit(10 * COPY_BYTES, Some(has_turn));
         let first = offer(false).unwrap();
         let [gone, mut second, mut third] = [(); 3].map(|()| offer(false).unwrap_err().turn);
-        assert!(!first.is_overrun && broadcasts.admit(1_000, None).unwrap().is_overrun);
+        assert!(!first.is_overrun && broadcasts.admit(1, None).unwrap().is_overrun);
         drop((gone, first));
         assert!(second.try_recv().is_ok() && third.try_recv().is_err());
         assert!(offer(false).is_err(), "a newcomer waits behind the others");

@@ -15,6 +15,7 @@ use super::memory::{self, Owner};
 use super::retained_limits::{self, Capacity};
 use crate::actor::context::ServerContext;
 use crate::actor::context::state::Reserved;
+use crate::actor::flow::broadcasts::Permit;
 use crate::actor::flow::disk_budget::{Charge, Retention};
 use crate::actor::flow::memory_room::Need;
 use crate::actor::flow::receiver_window::Wait;
@@ -59,6 +60,8 @@ pub(crate) struct Reservations<'a> {
     /// Without it, the message is not retained.
     pub(super) retained: Option<Reserved>,
     pub(super) early_drops: EarlyDrops,
+    /// Set for a broadcast that has no `disk` charge to hold its permit.
+    broadcast: Option<Box<Permit>>,
 }
 
 impl<'a> Reservations<'a> {
@@ -69,6 +72,7 @@ impl<'a> Reservations<'a> {
             disk: None,
             retained: None,
             early_drops: EarlyDrops::default(),
+            broadcast: None,
         }
     }
 
@@ -79,7 +83,12 @@ impl<'a> Reservations<'a> {
             disk: self.disk,
             retained: self.retained,
             early_drops: self.early_drops,
+            broadcast: self.broadcast,
         }
+    }
+
+    pub(super) fn is_broadcast(&self) -> bool {
+        self.broadcast.is_some() || self.disk.as_ref().is_some_and(|it| it.broadcast.is_some())
     }
 
     pub(super) fn may_queue(&self) -> bool {
@@ -97,6 +106,7 @@ pub(super) struct Detached {
     disk: Option<Charge>,
     retained: Option<Reserved>,
     early_drops: EarlyDrops,
+    broadcast: Option<Box<Permit>>,
 }
 
 impl Detached {
@@ -107,6 +117,7 @@ impl Detached {
             disk: self.disk,
             retained: self.retained,
             early_drops: self.early_drops,
+            broadcast: self.broadcast,
         }
     }
 }
@@ -215,11 +226,11 @@ pub(crate) fn admit<'a>(
             None => refuse(node, message, matches, request, limit),
         },
     };
-    if let Admission::Accept(Reservations {
-        disk: Some(charge), ..
-    }) = &mut admission
-    {
-        charge.broadcast = broadcast;
+    if let Admission::Accept(reserved) = &mut admission {
+        match &mut reserved.disk {
+            Some(charge) => charge.broadcast = broadcast,
+            None => reserved.broadcast = broadcast,
+        }
     }
     admission
 }

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use bytestring::ByteString;
 
 use super::backpressure::Offer;
-use super::is_stored_for;
+use super::{is_stored_for, retain_first};
 use crate::actor::context::ServerContext;
-use crate::actor::flow::broadcasts::{Permit, QUEUES_MIN};
+use crate::actor::flow::broadcasts::{COPY_BYTES, Permit, QUEUES_MIN};
 use crate::actor::flow::disk_budget::Charge;
 use crate::actor::flow::memory_room::{Need, ORDINARY_BYTES};
 use crate::actor::flow::receiver_window::Wait;
@@ -72,18 +72,27 @@ pub(super) fn admit_broadcast(
     matches: &Matches,
     offer: Option<Offer<'_>>,
 ) -> Result<Option<Box<Permit>>, Wait> {
-    if matches.clients.len() + matches.groups.len() < QUEUES_MIN || message.qos == QoS::AtMostOnce {
+    if matches.clients.len() + matches.groups.len() < QUEUES_MIN {
         return Ok(None);
     }
     let sessions = matches
         .clients
         .iter()
         .filter(|found| is_stored_for(message, found));
-    let queues = sessions.count() + matches.groups.len();
+    let queues = (message.qos != QoS::AtMostOnce)
+        .then(|| sessions.count() + matches.groups.len())
+        .filter(|queues| *queues >= QUEUES_MIN);
+    let may_wait = message.retain || retain_first::is_behind(node, message);
+    let bytes = queues.unwrap_or(0) * COPY_BYTES + usize::from(may_wait) * list_bytes(matches);
     let has_turn = offer.map(|offer| offer.has_turn);
-    (queues >= QUEUES_MIN)
-        .then(|| node.limits.broadcasts.admit(queues, has_turn).map(Box::new))
+    (bytes > 0)
+        .then(|| node.limits.broadcasts.admit(bytes, has_turn).map(Box::new))
         .transpose()
+}
+
+/// The size of the list of receivers that a waiting message keeps.
+pub(super) fn list_bytes(matches: &Matches) -> usize {
+    size_of_val(matches.clients.as_slice()) + size_of_val(matches.groups.as_slice())
 }
 
 /// Keeps the charge of a broadcast in the outbox of `source` until all shards have queued it.

@@ -17,6 +17,7 @@ use smallvec::SmallVec;
 use tokio::time::timeout;
 
 use super::admission::Reservations;
+use super::memory::list_bytes;
 use super::probe::Watched;
 use super::{Published, Submitted, route_now, route_via_outbox};
 use crate::actor::context::ServerContext;
@@ -31,6 +32,8 @@ use crate::routing::Matches;
 
 /// A message that has waited this long for an outbox fails, like one whose shard has no leader.
 const WAIT_MAX: Duration = Duration::from_secs(10);
+/// About what the task of a waiting message takes, with its links in the chains.
+const TASK_BYTES: usize = 2048;
 
 /// Where a message comes from.
 pub(crate) struct Sender {
@@ -82,9 +85,12 @@ pub(crate) fn route(
         .retained
         .is_some()
         .then(|| Retention::begin(&node, &cluster, message, &sender));
-    // The shard's limits on pending commands do not cover any other message.
-    let charge = (via_outbox || retention.is_none())
-        .then(|| node.memory().storing.charge(message.size_bytes()));
+    // The shard's limits on pending commands cover a retained message, and the permit of a
+    // broadcast covers its receivers.
+    let bytes = TASK_BYTES
+        + usize::from(via_outbox || retention.is_none()) * message.size_bytes()
+        + usize::from(!reserved.is_broadcast()) * list_bytes(matches);
+    let charge = node.memory().storing.charge(bytes);
     let capacity = reserved.retained.take_if(|_| !via_outbox);
     let disk = reserved.disk.take_if(|_| !via_outbox);
     let reserved = reserved.detach();
@@ -105,7 +111,7 @@ pub(crate) fn route(
             is_superseded(&node, &message, &sender).then_some(ReasonCode::SessionTakenOver)
         });
         if let Some(code) = refusal {
-            return Ok((Published::Done(code), None));
+            return Ok((Published::Done(code), None, None));
         }
         let reserved = reserved.attach(&cluster);
         let published = match (sender.connection.zip(sender.receive), sequence) {
@@ -120,10 +126,10 @@ pub(crate) fn route(
             _ => route_now(&node, &message, &matches, reserved, sequence),
         };
         drop((turn, charge));
-        Ok((published, retained.visible))
+        Ok((published, retained.visible, disk))
     });
     Published::Stored(Box::pin(async move {
-        let (published, visible) = task.await.unwrap_or(Err(SubmitError::Unknown))?;
+        let (published, visible, disk) = task.await.unwrap_or(Err(SubmitError::Unknown))?;
         let code = match published {
             Published::Done(code) => code,
             Published::Stored(stored) => stored.await?,
