@@ -4,6 +4,7 @@
 
 pub(super) mod clock_sync;
 mod excess;
+mod lost;
 mod outage;
 pub mod peer_time;
 
@@ -19,7 +20,6 @@ use tokio::time::Instant;
 use self::outage::Outage;
 use crate::env::blocking::spawn_write;
 use crate::env::clock::{aligned_deadline, sleep_aligned};
-use crate::fault_injection::{InjectedFault, is_injected};
 use crate::group::{Group, SNAPSHOT_LOG_BYTES};
 use crate::protocol::ids::META_GROUP;
 use crate::replica::{
@@ -101,7 +101,7 @@ async fn tick(node: Arc<ClusterState>) {
             if shard.leads() {
                 excess::set_shortage(&node, shard, in_flight, can_make_room);
                 expire(&node, shard, in_flight, outage);
-                end_dead(&node, shard, in_flight);
+                lost::end_dead(&node, shard, in_flight);
                 if trim || shard.outbox_bytes() >= TRIM_BYTES {
                     trim_outbox(&node, shard, in_flight);
                 }
@@ -279,25 +279,6 @@ fn restart_waits(node: &Arc<ClusterState>, shard: &Arc<Shard>, in_flight: &Arc<M
         submit(node, shard, Command::no_op(), in_flight, |in_flight| {
             in_flight.restart_waits = false
         });
-    }
-}
-
-/// Submits `NodeDown` for the shard's incarnations that `meta` has declared dead.
-fn end_dead(node: &Arc<ClusterState>, shard: &Arc<Shard>, in_flight: &Arc<Mutex<InFlight>>) {
-    if is_injected(InjectedFault::NodeDownNotProposed) {
-        return;
-    }
-    let known = shard.state.read().incarnations();
-    for (of, incarnation) in known {
-        if node.meta.is_dead(of, incarnation) && in_flight.lock().dead.insert((of, incarnation)) {
-            let command = Command::NodeDown {
-                node: of,
-                incarnation,
-            };
-            submit(node, shard, command, in_flight, move |in_flight| {
-                in_flight.dead.remove(&(of, incarnation));
-            });
-        }
     }
 }
 

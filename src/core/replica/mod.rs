@@ -68,6 +68,8 @@ pub use state::State;
 #[doc(hidden)]
 pub use state::excess::Grace;
 #[doc(hidden)]
+pub use state::lost::LostScan;
+#[doc(hidden)]
 pub use state::received::MessageLayout;
 
 #[doc(hidden)]

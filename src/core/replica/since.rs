@@ -145,3 +145,5 @@ pub(crate) const DISCONNECT_WAITS: u16 = 10;
 pub const GRACE_PERIODS: u16 = 10;
 /// A shard records which entries are only assumed to have been sent, and lets those expire.
 pub const ASSUMED_SENT: u16 = 10;
+/// `Extension::EndLost`.
+pub const STEPWISE_ENDS: u16 = 10;

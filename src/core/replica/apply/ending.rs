@@ -49,16 +49,29 @@ impl State {
 
     /// Ends all connections of this and earlier incarnations of a node, in client id order.
     pub(super) fn node_down(&mut self, scope: &mut Scope, node: NodeId, incarnation: Incarnation) {
-        let progress = self.head.nodes.entry(node).or_default();
-        if progress.is_dead(incarnation) {
-            return;
+        let progress = self.head.nodes.get(&node);
+        if !progress.is_some_and(|progress| progress.is_dead(incarnation)) {
+            let clients = self.sessions.connected_to(node, incarnation);
+            self.end_lost(scope, node, incarnation, &clients);
         }
-        progress.dead_through = Some(incarnation);
-        self.payloads
-            .discard_upload(node, incarnation, &mut self.dirty);
-        self.update_channels()
-            .end_channel_holders(node, incarnation);
-        let clients = self.sessions.connected_to(node, incarnation);
+    }
+
+    /// See `Extension::EndLost`.
+    pub(super) fn end_lost(
+        &mut self,
+        scope: &mut Scope,
+        node: NodeId,
+        incarnation: Incarnation,
+        clients: &[ByteString],
+    ) {
+        let progress = self.head.nodes.entry(node).or_default();
+        if !progress.is_dead(incarnation) {
+            progress.dead_through = Some(incarnation);
+            self.payloads
+                .discard_upload(node, incarnation, &mut self.dirty);
+            self.update_channels()
+                .end_channel_holders(node, incarnation);
+        }
         let ending = Ending {
             initiator: Initiator::Unspecified,
             reason_code: None,
@@ -69,8 +82,11 @@ impl State {
             waits_in_version_8: true,
             remove: None,
         };
-        for client in &clients {
-            self.end_connection(scope, client, &ending);
+        for client in clients {
+            let connection = self.sessions.get(client).and_then(|it| it.connection);
+            if connection.is_some_and(|at| at.node == node && at.incarnation <= incarnation) {
+                self.end_connection(scope, client, &ending);
+            }
         }
     }
 

@@ -1,10 +1,11 @@
-//! Cut-offs, the origin of a disconnect, and `Extension::Announce`.
+//! The end of a dead node's connections, cut-offs, and `Extension::Announce`.
 
 use crate::mqtt::{Message, ReasonCode};
+use crate::replica::LostScan;
 use crate::replica::command::{Command, ConnectCommand, Extension};
 use crate::replica::event::{OutboxEvent, Outcome, Position};
 use crate::replica::records::{CutOffRecord, RecordKey, encode};
-use crate::replica::testing::{Bench, Disk, connect, disconnect, message, on};
+use crate::replica::testing::{Bench, Disk, connect, disconnect, message, on, outbox_of, will};
 use crate::signal::{EndedOn, Initiator, NodeFault};
 
 const NODE_DOWN: Command = Command::NodeDown {
@@ -61,6 +62,61 @@ fn the_clients_of_a_lost_node_are_missing_until_they_return_or_a_day_has_passed(
     }
 }
 
+fn end_lost(clients: Vec<bytestring::ByteString>) -> Extension {
+    Extension::EndLost {
+        node: 1,
+        incarnation: 1,
+        clients,
+    }
+}
+
+#[test]
+fn the_steps_that_end_lost_connections_have_the_events_of_one_command() {
+    let with_fleet = || {
+        let mut bench = with_clients(10, &[]);
+        for number in 0..900 {
+            let client = format!("{number:03}");
+            bench.connect(ConnectCommand {
+                lifecycle: true,
+                will: Some(will(&client, 0)),
+                ..connect(&client, on(1 + number % 3 / 2, 1, number))
+            });
+        }
+        bench
+    };
+    let expected = outbox_of(&with_fleet().run(NODE_DOWN).1);
+    assert_eq!(expected.len(), 2 * 600);
+
+    let mut bench = with_fleet();
+    let mut scan = LostScan::new(1, 1);
+    let (mut steps, mut events) = (Vec::new(), Vec::new());
+    while !scan.is_done() {
+        let clients = scan.next_clients(&bench.state);
+        steps.push(clients.len());
+        // A second leader may submit the same step.
+        for _ in 0..2 {
+            events.extend(outbox_of(&bench.run(end_lost(clients.clone()).into()).1));
+        }
+    }
+    assert_eq!(steps, [256, 256, 88]);
+    assert_eq!(events, expected);
+    assert_eq!(counts(&bench), [(600, 0, 600)]);
+    assert_eq!(bench.state.incarnations(), [(2, 1)]);
+}
+
+#[test]
+fn a_step_spares_a_client_that_has_returned_and_leaves_the_rest_to_a_later_pass() {
+    let mut bench = with_clients(10, &["back", "first", "second"]);
+    bench.run(end_lost(Vec::new()).into());
+    let refused = Outcome::Refused(ReasonCode::ServerUnavailable);
+    assert_eq!(bench.connect(connect("late", on(1, 1, 2))).0, refused);
+    bench.connect(connect("back", on(1, 2, 1)));
+    bench.run(end_lost(vec!["back".into(), "first".into()]).into());
+    let reloaded = bench.reloaded();
+    assert_eq!(reloaded.incarnations(), [(1, 1), (1, 2)]);
+    assert_eq!(LostScan::new(1, 1).next_clients(&reloaded), ["second"]);
+}
+
 #[test]
 fn each_drain_of_an_incarnation_is_counted_apart() {
     let mut bench = with_clients(9, &[]);
@@ -111,6 +167,9 @@ fn the_encodings_do_not_change() {
     };
     assert_eq!(encode(&announce), *b"\x01\x13\x01\x01n\x07\x01\x01n\x01t\0");
     assert_eq!(Command::from(announce).since(), 9);
+    let step = end_lost(vec!["c".into()]);
+    assert_eq!(encode(&step), *b"\x01\x18\x01\x01\x01\x01c");
+    assert_eq!(Command::from(step).since(), 10);
     let drained = EndedOn::new(5, Some(NodeFault::Maintenance));
     assert_eq!(encode(&drained), [1, 5, 1, 1]);
 

@@ -403,6 +403,11 @@ impl State {
                 self.excesses.set_shortage(*shortage, &mut self.dirty)
             }
             Extension::DropExcess { owner } => self.drop_excess(scope, owner),
+            Extension::EndLost {
+                node,
+                incarnation,
+                clients,
+            } => self.end_lost(scope, *node, *incarnation, clients),
         }
         Outcome::Done
     }

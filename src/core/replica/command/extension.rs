@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Command, Identity};
 use crate::mqtt::{GroupId, Message};
-use crate::replica::ids::ConnectionRef;
+use crate::replica::ids::{ConnectionRef, Incarnation, NodeId};
 use crate::replica::queues::Held;
 use crate::replica::records::{Position, QueueOwner};
 use crate::replica::retained::UnconfirmedValue;
@@ -131,6 +131,13 @@ pub enum Extension {
     },
     /// Sets what the cluster lacks for queues to grow beyond their limits in messages.
     SetShortage(Option<Shortage>),
+    /// Like `Command::NodeDown`, but ends only the connections of these clients. A client that has
+    /// connected elsewhere meanwhile is skipped.
+    EndLost {
+        node: NodeId,
+        incarnation: Incarnation,
+        clients: Vec<ByteString>,
+    },
 }
 
 /// A fact that a released command has no field for. A new option is a new variant at the end.
@@ -171,6 +178,7 @@ impl Extension {
             Self::RestartDeadlines => since::RESTARTED_DEADLINES,
             Self::SetExcessMax(_) | Self::DropExcess { .. } => since::QUEUE_EXCESS,
             Self::SetShortage(_) => since::GRACE_PERIODS,
+            Self::EndLost { .. } => since::STEPWISE_ENDS,
         }
     }
 }

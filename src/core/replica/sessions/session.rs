@@ -92,7 +92,7 @@ impl StoredSession {
         }
     }
 
-    pub(super) fn will_bytes(&self) -> u64 {
+    pub(crate) fn will_bytes(&self) -> u64 {
         self.will
             .as_ref()
             .map_or(0, |will| message_bytes(&will.message))

@@ -7,6 +7,7 @@ mod disk;
 pub(super) mod excess;
 mod footprint;
 mod identity;
+pub(super) mod lost;
 pub(super) mod presence;
 mod queues;
 pub(super) mod received;
