@@ -43,8 +43,9 @@ TEST_PROGRAMS := .peers
 PEER_PACKAGES := mongod:mongodb=8.0.23 grpcurl:grpcurl=1.9.3 oauth2-proxy:oauth2-proxy=7.15.1
 # Schedules the tests. Without it, `cargo test` runs them.
 NEXTEST_PACKAGE := cargo-nextest=0.9.132
-# The set-up scripts. Tests link this Makefile into another folder.
-SETUP := $(dir $(realpath $(firstword $(MAKEFILE_LIST)))).ci/setup
+# Tests link this Makefile into another folder.
+SCRIPTS := $(dir $(realpath $(firstword $(MAKEFILE_LIST)))).ci
+SETUP := $(SCRIPTS)/setup
 CHECK_TOOLS = CARGO="$(CARGO)" "$(SETUP)/tools.sh"
 CONDA_INSTALL = "$(SETUP)/conda.sh"
 # Each tool is listed with the Debian packages that have it. jemalloc and AWS-LC need these; librdkafka and OpenSSL need Kafka's too.
@@ -60,9 +61,11 @@ SYSTEM_COMMANDS := ip:iproute2 nft:nftables nsenter:util-linux unshare:util-linu
 # playwright-core and eslint need Node.js 20.19. Without one that recent, conda-forge's goes first on the PATH.
 NODE_PACKAGE := nodejs=22.22.3
 export PATH := $(CURDIR)/$(TEST_PROGRAMS)/nodejs/bin:$(PATH):$(CURDIR)/$(TEST_PROGRAMS)/cargo-nextest/bin
+# Debug information takes long to build and to link. A panic still names its line.
+export CARGO_PROFILE_DEV_DEBUG ?= 0
 
 .PHONY: help build-tools build build-fast dist check test-build test-install test-upgrade run cluster image test bench bench-program bench-cluster bench-addons bench-storms bench-bounds bench-lab bench-micro fuzz sim lint alert-rules fmt clean test-needs test-commands test-containers container-needs test-kubernetes try-kubernetes \
-  fixture test-nextest test-node test-python test-slow test-peers bench-kafka bench-mongodb bench-postgresql bench-sse bench-kubemq bench-rest bench-scale bench-stored-queues
+  test-all test-rest test-basics fixture test-nextest test-node test-python test-slow test-peers bench-kafka bench-mongodb bench-postgresql bench-sse bench-kubemq bench-rest bench-scale bench-stored-queues
 
 # Lists these targets first, and each other target with a description under the heading above it.
 MAIN_TARGETS := run cluster build check test bench
@@ -108,6 +111,7 @@ test-release:
 .PHONY: test-setup
 test-setup:
 	@python3 -B .ci/setup/setup_test.py --quiet
+	@python3 -B .ci/tier_test.py --quiet
 
 # Needs no registry: builds the Dockerfile's last stage from the local binary and libraries.
 image: build ## Make a container image of the optimised program, called troupemq
@@ -124,6 +128,7 @@ HAS_NEXTEST = $(CARGO) nextest --version >/dev/null 2>&1
 # A crate's optional parts are features that only the root package turns on.
 CHECKED = $(if $(filter root troupemq,$(CRATE)),-p troupemq,-p troupemq-$(CRATE) --all-features)
 
+test-build: export RUSTC_WRAPPER ?= $(SCRIPTS)/rustc
 test-build: build-tools
 	$(CARGO) build --workspace --bins --examples --tests
 
@@ -134,19 +139,18 @@ check: build-tools ## Build CRATE=server alone, and run its unit tests
 	  $(CARGO) test $(CHECKED) -- --skip ::slow::; \
 	fi
 
-# The report counts the statements and guarantees whose tests passed in this run, so it runs last, and also after a failure.
-test: test-needs test-build ## Run the tests: units, real clients, real clusters
-	@rm -rf target/conformance target/faults target/containers target/skipped target/nextest/default/junit.xml
-	@status=0; \
-	if $(HAS_NEXTEST); then \
-	  results=target/nextest/default/junit.xml; \
-	  $(UNDER_TEST) $(CARGO) nextest run --workspace || status=$$?; \
-	else \
-	  results=target/test-output.txt; \
-	  $(UNDER_TEST) RUST_TEST_THREADS=$(TEST_THREADS) $(CARGO) test --workspace --no-fail-fast -- --skip ::slow:: | tee $$results || status=$$?; \
-	fi; \
-	TROUPEMQ_RESULTS=$(CURDIR)/$$results $(CARGO) test -q --workspace --test cluster-tests -- --ignored --nocapture --exact harness::evidence::report; \
-	exit $$status
+RUN_TESTS = CARGO="$(CARGO)" $(UNDER_TEST) RUST_TEST_THREADS=$(TEST_THREADS) python3 -B "$(SCRIPTS)/tier.py"
+
+test: test-basics test-build ## Run the unit tests, MQTT's conformance, the releases' data and a test of each guarantee
+	@$(RUN_TESTS) first
+	@cat target/conformance/*.txt
+	@echo "Left out: most tests of the simulator and of real clusters, and all that need root or third-party programs."
+	@echo "make test-rest runs those now, and make test-all runs both. They install Debian packages; see docs/testing.md."
+
+test-all: ## Run the tests of make test and all others: the simulator, faults, third-party clients and servers
+test-rest: ## After make test, run the tests that it left out
+test-all test-rest: test-needs test-build
+	@$(RUN_TESTS) $(@:test-%=%)
 	@cat target/conformance/*.txt
 	@cd target/faults; \
 	echo "Fault tests in network namespaces: $$(ls *.ran 2>/dev/null | wc -l) ran, $$(ls *.skipped 2>/dev/null | wc -l) skipped"; \
@@ -343,10 +347,14 @@ console-pictures: TEST_COMMANDS += chromium:chromium
 console-pictures: build test-commands $(NODE)/.done ## Take the manual's pictures of the console from a demo fleet
 	NODE_PATH=$(CURDIR)/$(NODE)/node_modules node cluster-tests/admin/console/browser/pictures.mjs target/release/troupemq docs
 
+# All that `make test` needs. None of these packages has a service.
+test-basics:
+	@$(CHECK_TOOLS) $(BUILD_TOOLS) $(KAFKA_TOOLS) python3:python3
+	@[ "$(TROUPEMQ_SKIP_INTEROP)" = 1 ] || $(INSTALL_NEXTEST)
+
 # Installs third-party clients and tools. TROUPEMQ_SKIP_INTEROP=1 skips them and their tests.
 ifeq ($(TROUPEMQ_SKIP_INTEROP),1)
-test-needs:
-	@$(CHECK_TOOLS) $(BUILD_TOOLS) $(KAFKA_TOOLS) python3:python3
+test-needs: test-basics
 	@echo "test needs: left out, as TROUPEMQ_SKIP_INTEROP=1 says"
 else
 test-needs: TEST_COMMANDS += $(BUILD_TOOLS) $(KAFKA_TOOLS) $(PYTHON_TOOLS) $(INTEROP_COMMANDS) $(SYSTEM_COMMANDS)
@@ -367,8 +375,9 @@ test-peers:
 	  fi; \
 	done
 
+INSTALL_NEXTEST = $(HAS_NEXTEST) || $(CONDA_INSTALL) $(TEST_PROGRAMS)/cargo-nextest $(NEXTEST_PACKAGE) || echo "test needs: cargo test will run the tests" >&2
 test-nextest:
-	@$(HAS_NEXTEST) || $(CONDA_INSTALL) $(TEST_PROGRAMS)/cargo-nextest $(NEXTEST_PACKAGE) || echo "test needs: cargo test will run the tests" >&2
+	@$(INSTALL_NEXTEST)
 
 test-node:
 	@if command -v npm >/dev/null && [[ $$(node --version 2>/dev/null) =~ ^v([0-9]+)\.([0-9]+) ]] && \

@@ -1,4 +1,4 @@
-"""Prints the summed test time of each folder, from nextest's JUnit report. Usage: test_times.py junit.xml"""
+"""Prints the summed test time of each folder, from nextest's JUnit reports. Usage: test_times.py FILE..."""
 
 import sys
 from collections import defaultdict
@@ -13,9 +13,9 @@ def folder(binary: str, test: str) -> str:
     return "src/" + package.removeprefix("troupemq-")
 
 
-def main(path: str) -> None:
+def main(paths: list[str]) -> None:
     seconds: defaultdict[str, list[float]] = defaultdict(list)
-    for case in ElementTree.parse(path).iter("testcase"):
+    for case in (case for path in paths for case in ElementTree.parse(path).iter("testcase")):
         seconds[folder(case.get("classname", ""), case.get("name", ""))].append(float(case.get("time", "0")))
     print("Test time by folder (tests run in parallel):")
     for name, times in sorted(seconds.items(), key=lambda item: -sum(item[1])):
@@ -23,4 +23,4 @@ def main(path: str) -> None:
 
 
 if __name__ == "__main__":
-    main(sys.argv[1])
+    main(sys.argv[1:])

@@ -1,7 +1,7 @@
 //! Black-box tests. They start the built binary as real processes and drive it with real clients.
 //!
 //! `harness` starts nodes and waits for conditions. docs/testing.md describes the other modules.
-//! `make test` installs what they need, and `TROUPEMQ_BIN` names another binary to test.
+//! `make test-all` installs what they need, and `TROUPEMQ_BIN` names another binary to test.
 
 #![allow(
     clippy::unwrap_used,

@@ -137,7 +137,10 @@ class SetupTest(unittest.TestCase):
         self.fake("perl", "exit 2")
         self.assertEqual(self.missing("build"), ["c++", "perl"])
         self.assertEqual(self.missing("run", "FEATURES=kafka"), ["c++", "perl"])
-        self.assertLessEqual({"c++", "perl", "python3", "python3-venv", "git", "chromium"}, set(self.missing("test")))
+        self.assertLessEqual({"c++", "perl", "python3", "python3-venv", "git", "chromium"}, set(self.missing("test-all")))
+
+    def test_the_first_tier_needs_only_compilers_and_python(self) -> None:
+        self.assertEqual(self.missing("test"), ["c++", "perl", "python3"])
 
     def test_root_installs_missing_packages_with_one_command(self):
         self.fake("id", "echo 0")

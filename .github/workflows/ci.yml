@@ -78,6 +78,6 @@ jobs:
         with:
           name: test-results
           path: |
-            target/nextest/default/junit.xml
+            target/test-results
             target/histories
             target/*.log

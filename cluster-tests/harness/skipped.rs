@@ -23,7 +23,7 @@ pub fn leave_out(reason: &str) {
     println!("SKIPPED {test}: {reason}");
 }
 
-/// The reason for each test that was skipped since `make test` began.
+/// The reason for each test that was skipped since `make test` or `make test-all` began.
 pub fn all() -> BTreeMap<String, String> {
     let files = fs::read_dir(folder())
         .into_iter()

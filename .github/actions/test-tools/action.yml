@@ -1,5 +1,5 @@
 name: Test tools
-description: Installs the tools that `make test` uses but does not install itself.
+description: Installs the tools that the test targets use but do not install themselves.
 
 runs:
   using: composite

@@ -66,7 +66,7 @@ fn listed(page: &str) -> Vec<String> {
 }
 
 #[test]
-fn make_test_runs_the_tests_of_every_guarantee() {
+fn the_suite_runs_the_tests_of_every_guarantee() {
     let mut faults = Vec::new();
     for Guarantee { page, quote, tests } in all() {
         assert!(!tests.is_empty(), "{page}: {quote}: no test");

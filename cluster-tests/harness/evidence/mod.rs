@@ -1,7 +1,7 @@
 //! Ties the guarantees and the normative statements to the tests that ran.
 //!
-//! `guarantees` maps the documented guarantees to tests, `source` checks that `make test` runs a
-//! cited test, and `results` reads the outcome of a run, from which `make test` prints its report.
+//! `guarantees` maps the documented guarantees to tests, `source` checks that the suite runs a
+//! cited test, and `results` reads the outcome of a run, from which each tier prints its report.
 
 pub mod cases;
 mod guarantees;
@@ -18,17 +18,38 @@ use crate::mqtt::conformance::manifest::{Side, VERSIONS};
 
 const LONGEST_SHOWN: usize = 10;
 
-/// Fails if a cited test did not run or failed. What rests on a test that the machine made return
-/// early is not counted as proved, which fails in CI.
+#[test]
+#[ignore = "`make test-all` runs it last, with the results of the others in TROUPEMQ_RESULTS"]
+fn report() {
+    print_report(Tier::All);
+}
+
 #[test]
 #[ignore = "`make test` runs it last, with the results of the others in TROUPEMQ_RESULTS"]
-fn report() {
-    let path = std::env::var("TROUPEMQ_RESULTS")
-        .expect("TROUPEMQ_RESULTS names nextest's junit.xml or the output of cargo test");
-    let text = fs::read_to_string(&path).unwrap_or_else(|error| panic!("{path}: {error}"));
+fn report_the_first_tier() {
+    print_report(Tier::First);
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Tier {
+    /// The first test of each guarantee, and the statements' tests without third-party clients.
+    First,
+    All,
+}
+
+/// Fails if a cited test of the tier did not run or failed. What rests on a test that the machine
+/// made return early is not counted as proved, which fails in CI.
+fn print_report(tier: Tier) {
+    let folder = std::env::var("TROUPEMQ_RESULTS").expect(
+        "TROUPEMQ_RESULTS names a folder with nextest's JUnit files or the output of cargo test",
+    );
+    let files: Vec<String> = fs::read_dir(&folder)
+        .unwrap_or_else(|error| panic!("{folder}: {error}"))
+        .map(|file| fs::read_to_string(file.unwrap().path()).unwrap())
+        .collect();
     let skipped = skipped::all();
     let results = Results::parse(
-        &text,
+        &files.iter().map(String::as_str).collect::<Vec<_>>(),
         &skipped.keys().map(String::as_str).collect::<Vec<_>>(),
     );
     for (test, seconds) in results.longest(LONGEST_SHOWN) {
@@ -38,14 +59,16 @@ fn report() {
         println!("Skipped: {test}: {reason}");
     }
     let mut missing = BTreeSet::new();
-    let mut is_proved = |tests: &[&str]| {
-        let outcomes: Vec<Outcome> = tests.iter().map(|test| results.of(test)).collect();
-        let not_passed = tests
-            .iter()
-            .zip(&outcomes)
-            .filter(|(_, outcome)| **outcome == Outcome::NotPassed);
-        missing.extend(not_passed.map(|(test, _)| (*test).to_owned()));
-        outcomes.iter().all(|outcome| *outcome == Outcome::Passed)
+    let mut is_proved = |tests: &[&str], may_be_absent: bool| {
+        let mut have_all_passed = true;
+        for test in tests {
+            let outcome = results.of(test);
+            if outcome == Outcome::NotPassed || (outcome == Outcome::Absent && !may_be_absent) {
+                missing.insert((*test).to_owned());
+            }
+            have_all_passed &= outcome == Outcome::Passed;
+        }
+        have_all_passed
     };
     for version in &VERSIONS {
         let statements = version.statements();
@@ -63,20 +86,27 @@ fn report() {
             statements.len(),
             provable
                 .iter()
-                .filter(|statement| is_proved(&statement.tests()))
+                .filter(|statement| is_proved(&statement.tests(), tier == Tier::First))
                 .count(),
             provable.len(),
             of_server.len() - provable.len(),
             statements.len() - of_server.len(),
         );
     }
-    let guarantees = guarantees::all();
+    let mut guarantees = guarantees::all();
+    let mut verdict = "proved in this run";
+    if tier == Tier::First {
+        verdict = "passed their first test";
+        for guarantee in &mut guarantees {
+            guarantee.tests.truncate(1);
+        }
+    }
     let unproved: Vec<_> = guarantees
         .iter()
-        .filter(|guarantee| !is_proved(&guarantee.tests))
+        .filter(|guarantee| !is_proved(&guarantee.tests, false))
         .collect();
     println!(
-        "Guarantees: {} of {} proved in this run",
+        "Guarantees: {} of {} {verdict}",
         guarantees.len() - unproved.len(),
         guarantees.len()
     );

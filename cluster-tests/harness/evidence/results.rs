@@ -1,4 +1,4 @@
-//! The results of a test run, from nextest's JUnit file or from the output of `cargo test`.
+//! The results of a test run, from nextest's JUnit files or from the output of `cargo test`.
 
 /// From best to worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -6,7 +6,9 @@ pub enum Outcome {
     Passed,
     /// It returned early, because the machine lacks something.
     Skipped,
-    /// It failed, or did not run.
+    /// The results do not list it.
+    Absent,
+    /// It failed, or is ignored.
     NotPassed,
 }
 
@@ -21,12 +23,15 @@ struct Test<'a> {
 }
 
 impl<'a> Results<'a> {
-    pub fn parse(text: &'a str, skipped: &[&str]) -> Self {
-        let mut tests: Vec<Test<'_>> = if text.starts_with("<?xml") {
-            text.split("<testcase").skip(1).map(from_junit).collect()
-        } else {
-            text.lines().filter_map(from_line).collect()
-        };
+    pub fn parse(files: &[&'a str], skipped: &[&str]) -> Self {
+        let mut tests: Vec<Test<'a>> = Vec::new();
+        for &text in files {
+            if text.starts_with("<?xml") {
+                tests.extend(text.split("<testcase").skip(1).map(from_junit));
+            } else {
+                tests.extend(text.lines().filter_map(from_line));
+            }
+        }
         for test in tests.iter_mut().filter(|test| skipped.contains(&test.name)) {
             test.outcome = test.outcome.max(Outcome::Skipped);
         }
@@ -50,7 +55,7 @@ impl<'a> Results<'a> {
             .filter(is_cited)
             .map(|test| test.outcome)
             .max()
-            .unwrap_or(Outcome::NotPassed)
+            .unwrap_or(Outcome::Absent)
     }
 
     /// Names and seconds, the longest first.
@@ -109,21 +114,28 @@ fn only_a_test_that_ran_and_passed_counts() {
     let output = "running 5 tests\ntest a::b::passes ... ok\ntest a::b::fails ... FAILED\ntest a::returns_early ... ok\n\
                   test a::b::ignored ... ignored, why\ntest codec::tests::unit ... ok\ntest result: FAILED.";
     for text in [junit, output] {
-        let results = Results::parse(text, &["a::returns_early"]);
+        let results = Results::parse(&[text], &["a::returns_early"]);
         for (cited, expected) in [
             ("cluster-tests/a/b.rs::passes", Outcome::Passed),
             ("src/mqtt/codec.rs::unit", Outcome::Passed),
             ("cluster-tests/a/mod.rs::returns_early", Outcome::Skipped),
             ("cluster-tests/a/b.rs::fails", Outcome::NotPassed),
             ("cluster-tests/a/b.rs::ignored", Outcome::NotPassed),
-            ("cluster-tests/a/b.rs::absent", Outcome::NotPassed),
-            ("cluster-tests/a/c.rs::passes", Outcome::NotPassed),
+            ("cluster-tests/a/b.rs::absent", Outcome::Absent),
+            ("cluster-tests/a/c.rs::passes", Outcome::Absent),
         ] {
             assert_eq!(results.of(cited), expected, "{cited} in {text}");
         }
     }
     assert_eq!(
-        Results::parse(junit, &[]).longest(2),
+        Results::parse(&[junit], &[]).longest(2),
         [("a::b::fails", 7.0), ("a::b::passes", 1.5)]
     );
+    let both_tiers = Results::parse(&[junit, "test a::c::later ... ok"], &[]);
+    for cited in [
+        "cluster-tests/a/b.rs::passes",
+        "cluster-tests/a/c.rs::later",
+    ] {
+        assert_eq!(both_tiers.of(cited), Outcome::Passed, "{cited}");
+    }
 }

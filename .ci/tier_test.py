@@ -1,0 +1,96 @@
+"""Tests .ci/run and the Makefile's tiers of tests. Cargo is a script, so nothing is built or installed."""
+
+import os
+import re
+import shutil
+import subprocess
+import tempfile
+import unittest
+from pathlib import Path
+
+import tier
+
+ROOT = Path(__file__).resolve().parents[1]
+# A call fails if it matches the regular expression in FAILING.
+CARGO = """#!/bin/sh
+echo "$*" >>calls
+case "$*" in
+  "nextest run"*)
+    mkdir -p target/nextest/default
+    echo '<testsuite><testcase classname="troupemq-core" name="a" time="2"/></testsuite>' >target/nextest/default/junit.xml ;;
+  *--ignored*) echo "report of" $(ls "$TROUPEMQ_RESULTS") ;;
+  test*) echo "test a ... ok" ;;
+esac
+mkdir -p target/conformance target/faults target/containers
+touch target/conformance/1.txt
+! echo "$*" | grep -Eq -e "$FAILING"
+"""
+# The real Makefile, without the targets that install or lint.
+MAKE = """#!/bin/sh
+[ "$1" != lint-quick ] || exit "$LINT_STATUS"
+exec {make} -o build-tools -o test-basics -o test-needs "$@"
+"""
+
+
+class TierTest(unittest.TestCase):
+    def setUp(self) -> None:
+        folder = tempfile.TemporaryDirectory()
+        self.addCleanup(folder.cleanup)
+        self.folder = Path(folder.name)
+        (self.folder / "Makefile").symlink_to(ROOT / "Makefile")
+        for name in ("bin", ".ci"):
+            (self.folder / name).mkdir()
+        for name in (".ci/run", ".ci/test_times.py"):
+            shutil.copy(ROOT / name, self.folder / name)
+        for name, text in (("cargo", CARGO), ("make", MAKE.format(make=shutil.which("make")))):
+            (self.folder / "bin" / name).write_text(text)
+            (self.folder / "bin" / name).chmod(0o755)
+
+    def call(self, *command: str, failing: str = "^$", lint_status: str = "0") -> subprocess.CompletedProcess[str]:
+        (self.folder / "calls").write_text("")
+        environment = {"PATH": f"{self.folder}/bin:{os.environ['PATH']}", "FAILING": failing, "LINT_STATUS": lint_status}
+        return subprocess.run(command, cwd=self.folder, env=environment, capture_output=True, text=True, check=False)
+
+    def filters(self) -> list[str]:
+        return re.findall(r"^nextest run --workspace -E (.*)", (self.folder / "calls").read_text(), re.MULTILINE)
+
+    def test_ci_runs_the_first_tier_and_then_its_complement_and_reports_both(self) -> None:
+        for arguments in ([], ["--no-lints"]):
+            result = self.call(".ci/run", *arguments)
+            self.assertEqual(result.returncode, 0, result.stderr)
+            first, rest = self.filters()
+            self.assertEqual(rest, f"not ({first})")
+            self.assertEqual(re.findall("report of (.*)", result.stdout), ["first.xml", "first.xml rest.xml"])
+            self.assertRegex(result.stdout, r"src/core +4 s in +2 tests")
+
+    def test_ci_fails_with_the_build_either_tier_either_report_or_the_lints(self) -> None:
+        for failing in ("^build", "-E not .package", "-E not .not", "::report_the_first_tier$", "::report$"):
+            self.assertNotEqual(self.call(".ci/run", failing=failing).returncode, 0, failing)
+        self.assertNotEqual(self.call(".ci/run", lint_status="1").returncode, 0)
+
+    def test_the_first_tier_ends_with_what_it_left_out(self) -> None:
+        self.assertRegex(self.call("make", "test").stdout, r"Left out: .*\n.*make test-all.*\n$")
+
+    def test_all_tests_run_together_and_earlier_results_do_not_count(self) -> None:
+        self.call("make", "test")
+        self.assertIn("report of all.xml\n", self.call("make", "test-all").stdout)
+        self.assertEqual(self.filters(), ["all()"])
+
+    def test_the_rest_needs_the_results_of_the_first_tier(self) -> None:
+        self.assertIn("Run that first", self.call("make", "test-rest").stderr)
+        self.assertEqual(self.filters(), [])
+
+    def test_cargo_test_stands_in_for_nextest(self) -> None:
+        result = self.call(".ci/run", failing="^nextest")
+        self.assertEqual(result.returncode, 0, result.stderr)
+        self.assertEqual((self.folder / "target/test-results/rest.txt").read_text(), 2 * "test a ... ok\n")
+        self.assertNotEqual(self.call("make", "test", failing="^nextest|released_api").returncode, 0)
+
+    def test_the_first_tier_has_no_third_party_client(self) -> None:
+        modules = {module for module, _ in tier.cited_tests()}
+        self.assertLessEqual({"sim::sim_test", "mqtt::conformance::transitions", "mqtt::delivery::order"}, modules)
+        self.assertEqual([module for module in modules if "interop" in module], [])
+
+
+if __name__ == "__main__":
+    unittest.main()
