@@ -96,6 +96,7 @@ mod plant;
 mod queue;
 mod replica;
 mod routing;
+mod rustls_features;
 mod session;
 mod signal;
 mod storage;
