@@ -23,7 +23,7 @@ strip -o "$top/bin/troupemq" "$program"
 "$program" completions zsh >"$top/completions/_troupemq"
 "$program" completions fish >"$top/completions/troupemq.fish"
 cp "$root"/{LICENSE,README.md,CHANGELOG.md,ARCHITECTURE.md,CONTRIBUTING.md,SECURITY.md} "$top"
-cp -R "$root"/docs/{*.md,*.png,configuration,internals} "$top/docs"
+cp -R "$root"/docs/{*.md,*.png,commands,configuration,internals} "$top/docs"
 cp "$root/config/dist/troupemq.service" "$top/systemd"
 cp "$root/config/default.xml" "$top/config/config.xml"
 # Files that the manual links to.
