@@ -7,6 +7,7 @@ mod disk;
 pub(super) mod excess;
 mod footprint;
 mod identity;
+mod load;
 pub(super) mod lost;
 pub(super) mod presence;
 mod queues;
