@@ -4,17 +4,15 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::actor::client::{takeover, will_order};
+use crate::actor::client::will_order;
 use crate::actor::context::ServerContext;
 use crate::actor::context::observers::Seen;
-use crate::actor::flow::disk_budget::Allowance;
 use crate::actor::mailbox::clock;
-use crate::actor::mailbox::member_backlog::Arrival;
 use crate::actor::mailbox::messages::{ConsumerItem, GroupItem, HubItem};
-use crate::actor::publish::{backpressure, forward, probe, routed_sessions};
-use crate::actor::{publish, shared};
+use crate::actor::publish::backpressure;
+use crate::actor::shared;
 use crate::cluster::{Hooks, PeerMessage};
-use crate::mqtt::{Delivery, QoS, ReasonCode, Source};
+use crate::mqtt::{QoS, ReasonCode};
 use crate::replica::access::{self, AccessChanges};
 use crate::replica::{
     ConnectionRef, Event, NodeId, QueueEvent, ShardId, State, StoredLimits, Subject, consumer,
@@ -24,7 +22,7 @@ use crate::signal::removal::{Removal, RemovalReason};
 use crate::signal::{Lifecycle, Receiver};
 use crate::telemetry::event_log::Event as Recorded;
 
-use super::{drain, skipped_events};
+use super::{drain, peer_messages, skipped_events};
 
 /// The server's implementation of the cluster's hooks.
 pub struct NodeHooks(pub Arc<ServerContext>);
@@ -221,176 +219,7 @@ impl Hooks for NodeHooks {
     }
 
     fn peer_message_for(&self, from: NodeId, message: PeerMessage, sessions: &[u64]) {
-        match message {
-            PeerMessage::Publish { message } => {
-                routed_sessions::deliver(&self.0, from, &message, sessions)
-            }
-            PeerMessage::Numbered {
-                position,
-                incarnation,
-                message,
-            } => {
-                forward::receive(&self.0, from, (position, incarnation), &message, sessions);
-            }
-            PeerMessage::Received {
-                stream,
-                through,
-                others,
-            } => forward::acknowledged(&self.0, from, stream, through, &others),
-            PeerMessage::ReadQueue { ticket, connection } => {
-                probe::for_peer(&self.0, from, ticket, connection)
-            }
-            PeerMessage::QueueRead { ticket, reading } => {
-                probe::from_peer(&self.0, ticket, reading)
-            }
-            PeerMessage::DeliverShared {
-                message,
-                group,
-                client,
-                qos,
-                retain,
-                subscription_ids,
-            } => {
-                let connection = self
-                    .0
-                    .routing
-                    .client(&client)
-                    .and_then(|route| route.state().connection);
-                match connection.filter(|c| self.0.is_local(*c)) {
-                    Some(c) => {
-                        let given = publish::delivery(&message, qos, retain, subscription_ids);
-                        publish::enqueue_local(
-                            &self.0,
-                            ConnectionRef::from_key(c).connection,
-                            Delivery {
-                                source: Source::Member { group },
-                                ..given
-                            },
-                        );
-                    }
-                    None => {
-                        tracing::trace!(
-                            %client,
-                            "the chosen member of a shared subscription is gone"
-                        )
-                    }
-                }
-            }
-            PeerMessage::Dispatch {
-                group,
-                seq,
-                message,
-                qos,
-                retain,
-                subscription_ids,
-                dup,
-                client,
-                connection,
-            } => {
-                let source = Source::Share {
-                    group: group.clone(),
-                    seq,
-                };
-                let delivery = Box::new(Delivery {
-                    message,
-                    qos,
-                    retain,
-                    subscription_ids,
-                    dup,
-                    source,
-                });
-                shared::arrivals::arrive(
-                    &self.0,
-                    from,
-                    (&client, connection),
-                    (group, seq),
-                    Arrival::Whole(delivery),
-                );
-            }
-            PeerMessage::DispatchStored {
-                group,
-                seq,
-                qos,
-                retain,
-                subscription_ids,
-                dup,
-                client,
-                connection,
-            } => {
-                let delivery = move |message, source| Delivery {
-                    message,
-                    qos,
-                    retain,
-                    subscription_ids,
-                    dup,
-                    source,
-                };
-                shared::arrivals::arrive(
-                    &self.0,
-                    from,
-                    (&client, connection),
-                    (group, seq),
-                    Arrival::Stored(Box::new(delivery)),
-                );
-            }
-            PeerMessage::Settle {
-                ticket,
-                shard,
-                client,
-                connection,
-            } => {
-                takeover::for_peer(&self.0, from, ticket, shard, client, connection);
-            }
-            PeerMessage::Call {
-                service,
-                ticket,
-                body,
-            } => {
-                shared::queries::serve(&self.0);
-                self.0.on_call(from, &service, ticket, body);
-            }
-            PeerMessage::Response {
-                ticket,
-                is_error,
-                body,
-            } => self.0.on_response(ticket, is_error, body),
-            PeerMessage::Settled { ticket } => self.0.settling.remove(ticket),
-            PeerMessage::Load { level } => {
-                self.0
-                    .load
-                    .credits
-                    .set_peer_level(from, level, clock::now().mono_ms)
-            }
-            PeerMessage::DiskAllowance {
-                stored_bytes,
-                transient_bytes,
-            } => {
-                self.0.disk.set_peer_allowance(
-                    from,
-                    Allowance {
-                        stored_bytes,
-                        transient_bytes,
-                    },
-                    clock::now().mono_ms,
-                );
-            }
-            PeerMessage::DispatchRefused {
-                group,
-                seq,
-                connection,
-            } => {
-                shared::refused(&self.0, &group, seq, connection);
-            }
-            PeerMessage::DispatchDone { group, entries } => {
-                let seqs = entries
-                    .into_iter()
-                    .filter(|(_, completed)| *completed)
-                    .map(|(seq, _)| seq)
-                    .collect();
-                shared::done(&self.0, &group, seqs);
-            }
-            other => tracing::warn!(from, ?other, "ignored an unexpected peer message"),
-        }
+        peer_messages::handle(&self.0, from, message, sessions);
     }
 
     fn reports_expiry(&self) -> bool {

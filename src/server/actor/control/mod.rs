@@ -7,6 +7,7 @@ pub mod flush_times;
 #[doc(hidden)]
 pub mod memory_monitor;
 pub mod overload;
+mod peer_messages;
 #[doc(hidden)]
 pub mod room_monitor;
 mod skipped_events;
