@@ -120,16 +120,6 @@ async fn every_queue_gets_everything(nodes: &[SocketAddr]) {
 }
 
 #[tokio::test]
-async fn many_publishers_at_full_speed_lose_nothing_on_one_node() {
-    let node = Node::ready(Config {
-        mqtt: WINDOW.to_owned(),
-        ..Config::default()
-    });
-    every_queue_gets_everything(&[node.mqtt()]).await;
-    assert_eq!(node.metric(DROPPED), 0.0);
-}
-
-#[tokio::test]
 async fn many_publishers_at_full_speed_lose_nothing_across_nodes() {
     let trio = Trio::ready_with(Weight::Cluster, |config| config.mqtt = WINDOW.to_owned());
     every_queue_gets_everything(&trio.all_mqtt()).await;

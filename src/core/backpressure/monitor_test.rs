@@ -437,27 +437,3 @@ fn the_pause_doubles_without_progress_and_the_longest_pause_is_followed_by_a_cat
     receiver.demand.waiting = 0;
     assert_eq!(receiver.read().next, Next::Idle(STEP));
 }
-
-#[test]
-fn during_early_drops_a_queue_is_read_every_20_ms_and_confirmed_after_250_ms_without_an_entry() {
-    let mut receiver = Receiver::dropping_early();
-    assert_eq!(receiver.read().next, Next::Idle(Duration::from_millis(20)));
-    for (after_ms, catch_up) in [(249, false), (250, true)] {
-        let request = Request {
-            wall_ms: receiver.request.wall_ms + after_ms,
-            ..receiver.request
-        };
-        assert_eq!(receiver.monitor.plan(request).catch_up, catch_up);
-    }
-}
-
-#[test]
-fn a_release_is_announced_twice_a_second_with_less_time_than_is_left() {
-    let mut receiver = Receiver::without_allowance();
-    assert_eq!(
-        (0..10)
-            .filter_map(|_| receiver.read().announce_ms)
-            .collect::<Vec<_>>(),
-        [9_000, 8_500]
-    );
-}

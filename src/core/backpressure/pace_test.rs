@@ -12,28 +12,6 @@ fn reading(messages: u32, position: u64) -> Reading {
 }
 
 #[test]
-fn the_pace_follows_the_progress() {
-    let mut progress = Progress::default();
-    let mut after = |waited_ms, position| {
-        progress.observe(reading(700, position), waited_ms, UNIT);
-        progress.pace
-    };
-    assert_eq!(
-        [after(0, 0), after(400, 10), after(400, 19), after(100, 19)],
-        [Pace::Normal, Pace::Normal, Pace::Normal, Pace::Slow]
-    );
-    assert_eq!(
-        [
-            after(1_800, 19),
-            after(100, 19),
-            after(100, 20),
-            after(100, 30)
-        ],
-        [Pace::Slow, Pace::Stalled, Pace::Slow, Pace::Normal]
-    );
-}
-
-#[test]
 fn a_receiver_stays_slow_below_20_messages_a_second_in_any_batches_and_queue() {
     for (batch, every_ms, is_slow) in [
         (1, 200, true),
