@@ -89,6 +89,8 @@ fn the_archive_has_a_stripped_binary_and_the_files_to_install_it() {
     let folder = tempfile::tempdir().unwrap();
     let archive = output(
         Command::new(repository().join(".ci/dist/archive.sh"))
+            // The test build is large.
+            .env("GZIP", "-1")
             .arg(program())
             .arg(folder.path()),
     );

@@ -15,8 +15,8 @@ use crate::harness::{QUIET, SOON, wait};
 
 const DROPPED: &str = "com_hivemq_messages_dropped_count";
 const QUEUED: &str = "com_hivemq_messages_queued_count";
-/// Many pages of retained messages.
-const TOPICS: usize = 3000;
+/// Seven pages of retained messages, and more than a queue holds.
+const TOPICS: usize = 1800;
 
 fn topic(number: usize) -> String {
     format!("d/{number}/config")
@@ -245,7 +245,7 @@ async fn a_persistent_session_continues_after_a_disconnect_and_after_the_loss_of
     receive(&mut subscriber, &mut seen, 600, QOS).await;
 
     let mut subscriber = resume(&trio.nodes[1], &options, subscriber.reset()).await;
-    receive(&mut subscriber, &mut seen, 1500, QOS).await;
+    receive(&mut subscriber, &mut seen, 1200, QOS).await;
 
     trio.nodes[1].kill();
     let mut subscriber = resume(&trio.nodes[2], &options, subscriber.into_session()).await;
