@@ -313,6 +313,43 @@ fn held_clients_reconnect_to_the_next_server() {
 }
 
 #[test]
+fn the_clients_of_a_lost_server_are_spread_over_the_others() {
+    let _permit = acquire(Weight::Cluster);
+    let [first, second] = [(); 2].map(|()| Node::ready(Config::default()));
+    let connections = |node: &Node| node.metric("com_hivemq_networking_connections_current");
+    let wait_each_has = |clients: f64| {
+        wait::until("both nodes have the same clients", WITHIN, || {
+            (connections(&first) == clients && connections(&second) == clients).then_some(())
+        });
+    };
+    for (scene, progress) in [
+        (
+            "connect --clients 12 --hold 10m --retry 50ms",
+            "com_hivemq_messages_outgoing_connack_count",
+        ),
+        (
+            "failover --pairs 6 --rate 30 --duration 10m --keep-alive 60 --connect-timeout 60",
+            "com_hivemq_messages_incoming_publish_count",
+        ),
+    ] {
+        let mut lost = Node::ready(Config::default());
+        let arguments = format!("{scene} {} {}", lost.mqtt(), first.mqtt());
+        let running = start(&mut bench(second.mqtt(), &arguments));
+        wait::until("the first server has its clients", WITHIN, || {
+            (lost.metric(progress) >= 4.0).then_some(())
+        });
+        lost.kill();
+        wait_each_has(6.0);
+        running.kill();
+        wait_each_has(0.0);
+    }
+    let down = format!("127.0.0.1:{}", ports::reserve());
+    let storm = format!("connect --clients 12 --hold 10m {down} {}", first.mqtt());
+    let _running = start(&mut bench(second.mqtt(), &storm));
+    wait_each_has(6.0);
+}
+
+#[test]
 fn a_wrong_command_line_gives_2() {
     let address = std::net::SocketAddr::from(([127, 0, 0, 1], 9));
     let table = [

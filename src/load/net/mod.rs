@@ -1,5 +1,6 @@
 //! Connections to the server: addresses, TCP, TLS and WebSocket, and the MQTT and gRPC clients.
 
+pub(crate) mod balancer;
 pub(crate) mod client;
 pub(crate) mod connection;
 pub(crate) mod grpc;

@@ -122,7 +122,7 @@ pub struct FlowPlan {
     pub duration: Duration,
     /// Missing messages count as lost after this long without progress.
     pub drain: Duration,
-    /// Clients that lose their connection reconnect to the next server.
+    /// Clients that lose their connection reconnect to another server.
     pub failover: bool,
 }
 

@@ -97,7 +97,7 @@ fn storm(run: &RunResult) -> Option<String> {
     ))
 }
 
-/// Only a storm with `--retry` has the figure, but a client of any storm tries the next server.
+/// Only a storm with `--retry` has the figure, but a client of any storm tries another server.
 fn failed_attempts(run: &RunResult) -> f64 {
     run.figure("turned_away").unwrap_or_else(|| {
         let failures = run.failures.iter().flatten();

@@ -22,6 +22,7 @@ use crate::measure::stamp::topic;
 use crate::measure::units::{seconds, whole};
 use crate::mqtt::QoS;
 use crate::mqtt::packet::Connect;
+use crate::net::balancer::Attempts;
 use crate::net::client::{Client, Session, connect_packet};
 use crate::net::connection::Connection;
 use crate::report::Outcome;
@@ -330,7 +331,8 @@ impl Clients {
     /// Connects and disconnects each client once, without measuring it.
     async fn create_sessions(&self) -> Result<(), Failure> {
         let create = |number: usize| async move {
-            let (opened, _) = self.open(number, number, 0, false).await?;
+            let attempts = self.names.balancer.begin_at(number);
+            let (opened, _) = self.open(number, attempts, 0, false).await?;
             opened.client.disconnect().await
         };
         let sessions = stream::iter(client_numbers(&self.thread, self.plan.clients)).map(create);
@@ -462,7 +464,8 @@ impl Clients {
 
     async fn connect(self: Rc<Self>, number: usize, began_ns: u64) {
         let counters = &self.thread.counters;
-        match self.open(number, number, began_ns, true).await {
+        let attempts = self.names.balancer.begin_at(number);
+        match self.open(number, attempts, began_ns, true).await {
             Ok((opened, handshake)) => {
                 add(&counters.connected, 1);
                 counters
@@ -482,17 +485,17 @@ impl Clients {
         }
     }
 
-    /// Connects a client, beginning at the server `first`. After a failure it tries the next server:
-    /// each of them once, or for ever if the plan allows retries.
+    /// Connects a client. After a failure it tries another server: each of them once, or for ever if
+    /// the plan allows retries.
     async fn open(
         &self,
         number: usize,
-        first: usize,
+        mut attempts: Attempts<'_>,
         began_ns: u64,
         is_measured: bool,
     ) -> Result<(Opened, Handshake), Failure> {
-        let mut server = first;
         loop {
+            let server = attempts.server;
             let failure = match self.attempt(number, server, began_ns).await {
                 Ok((client, handshake)) => return Ok((Opened { client, server }, handshake)),
                 Err(failure) => failure,
@@ -500,7 +503,7 @@ impl Clients {
             if is_measured && rate_limit::is_refusal(&failure) {
                 self.result.borrow_mut().rate_refusals += 1;
             }
-            let may_go_on = self.plan.retry.is_some() || self.names.has_untried(first, server);
+            let may_go_on = self.plan.retry.is_some() || attempts.has_untried();
             if !may_go_on || !failure.is_transient() || self.thread.is_finishing() {
                 return Err(failure);
             }
@@ -510,7 +513,7 @@ impl Clients {
                     .add_reason(FailureKind::FailedAttempt, &failure);
             }
             self.pause(number).await;
-            server += 1;
+            attempts.change_server();
         }
     }
 
@@ -584,7 +587,7 @@ impl Clients {
                 self.offline.borrow_mut().insert(number);
             }
             // Boxed, so that the task of an idle client stays small.
-            let Some(reopened) = Box::pin(self.reconnect(number, server + 1)).await else {
+            let Some(reopened) = Box::pin(self.reconnect(number, server)).await else {
                 return;
             };
             opened = reopened;
@@ -600,15 +603,17 @@ impl Clients {
         }
     }
 
-    /// Connects a held client again, if the plan allows retries.
+    /// Connects a held client that has lost `server` again, if the plan allows retries.
     async fn reconnect(&self, number: usize, server: usize) -> Option<Opened> {
         self.plan.retry?;
         let counters = &self.thread.counters;
         let lost_ns = self.thread.clock.now_ns();
         self.outages.lock().lost(number, lost_ns, lost_ns);
         self.pause(number).await;
+        let mut attempts = self.names.balancer.begin_at(server);
+        attempts.change_server();
         let (opened, handshake) = self
-            .open(number, server, lost_ns, true)
+            .open(number, attempts, lost_ns, true)
             .await
             .inspect_err(|failure| counters.add_reason(FailureKind::FailedAttempt, failure))
             .ok()?;

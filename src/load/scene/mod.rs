@@ -33,6 +33,7 @@ use crate::measure::reasons::FailureKind;
 use crate::measure::stamp::topic;
 use crate::mqtt::QoS;
 use crate::mqtt::packet::Connect;
+use crate::net::balancer::Balancer;
 use crate::net::client::{Client, Session, connect_packet};
 use crate::net::connection::Connection;
 use crate::net::target::Target;
@@ -169,6 +170,7 @@ fn pool_settings(
 /// The target of a run, and its client id and topic prefixes.
 struct Names {
     target: Target,
+    balancer: Balancer,
     clients: String,
     topics: String,
     handshakes: usize,
@@ -195,6 +197,7 @@ impl Names {
                 .topic
                 .clone()
                 .unwrap_or_else(|| format!("bench/{tag:08x}")),
+            balancer: Balancer::new(target.servers.len()),
             handshakes: common.handshakes,
             setup_timeout: target.connect_timeout,
             silent: vec![None; target.servers.len()],
@@ -259,19 +262,20 @@ impl Names {
         first: usize,
         connect: impl Fn() -> Box<Connect>,
     ) -> Result<Opened, Failure> {
-        let mut server = first;
+        let mut attempts = self.balancer.begin_at(first);
         loop {
+            let server = attempts.server;
             let opened = match &self.silent[server % self.silent.len()] {
-                Some(timeout) if self.has_untried(first, server) => Err(timeout.clone()),
+                Some(timeout) if attempts.has_untried() => Err(timeout.clone()),
                 _ => Client::open_within(self.setup_timeout, &self.target, server, connect()).await,
             };
             if !matches!(opened, Err(Failure::Unreachable { .. })) {
                 self.has_reached.store(true, Ordering::Relaxed);
             }
             match opened {
-                Err(failure) if failure.is_transient() && self.has_untried(first, server) => {
+                Err(failure) if failure.is_transient() && attempts.has_untried() => {
                     counters.add_reason(FailureKind::FailedAttempt, &failure);
-                    server += 1;
+                    attempts.change_server();
                 }
                 opened => return opened.map(|client| Opened { client, server }),
             }
@@ -316,11 +320,6 @@ impl Names {
         let connect = || connect_packet(&self.target, id, session);
         self.open_first(counters, first, connect, || Duration::ZERO)
             .await
-    }
-
-    /// Whether a client that has tried the servers from `first` to `last` has another one left.
-    fn has_untried(&self, first: usize, last: usize) -> bool {
-        last - first + 1 < self.target.servers.len()
     }
 
     /// Connects the clients in `numbers` concurrently and subscribes those that have a filter.
@@ -372,7 +371,7 @@ struct ClientState<M> {
     session: Session,
     machine: Rc<RefCell<M>>,
     control: Arc<Control>,
-    /// The reconnect times, if the client should fail over to the next server.
+    /// The reconnect times, if the client should fail over to another server.
     reconnect_times: Option<Rc<RefCell<Latency>>>,
 }
 
@@ -442,7 +441,7 @@ async fn serve<M: Machine>(
     }
 }
 
-/// Reconnects, starting with the next server. Returns `None` once the thread finishes.
+/// Reconnects, starting with another server. Returns `None` once the thread finishes.
 async fn reconnect<M: Machine>(
     thread: &Thread,
     names: &Names,
@@ -451,12 +450,14 @@ async fn reconnect<M: Machine>(
     let target = &names.target;
     // An attempt can create a new session and then fail, so that the next one finds a session.
     let mut has_session = true;
+    let mut attempts = names.balancer.begin_at(state.identity.server);
     while !thread.is_finishing() {
         let pause = state.machine.borrow().reconnect_pause();
         if !pause.is_zero() {
             tokio::time::sleep(pause).await;
         }
-        state.identity.server += 1;
+        attempts.change_server();
+        state.identity.server = attempts.server;
         let session = Session {
             clean_start: false,
             ..state.session.clone()

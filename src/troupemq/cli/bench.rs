@@ -76,8 +76,8 @@ pub enum BenchCommand {
 /// Options common to all scenarios.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 pub struct ServerArgs {
-    /// Servers, assigned to clients round-robin; a client that cannot connect tries the next. The
-    /// default port is 1883, or 8883 with --tls, 8000 with --ws, 8443 with both
+    /// Servers, assigned to clients round-robin; those of a failed server are spread over the
+    /// others. The default port is 1883, or 8883 with --tls, 8000 with --ws, 8443 with both
     #[arg(
         value_name = "HOST[:PORT]",
         default_value = "127.0.0.1",

@@ -377,7 +377,7 @@ impl Context<'_> {
     }
 }
 
-/// A refusal ends the connection, so that the client tries again at the next server.
+/// A refusal ends the connection, so that the client tries again at another server.
 fn check_accepted(what: &str, code: u8) -> Result<(), Failure> {
     if code < 0x80 {
         return Ok(());

@@ -91,7 +91,7 @@ Exit status: 0 success, 1 messages were lost, duplicated (QoS 2) or out of order
 pub const FAILOVER: &str = "\
 Examples:
   troupemq bench failover 10.0.0.1,10.0.0.2,10.0.0.3 --pairs 100 --rate 1000 --duration 60 --html failover.html
-      Stop a server during the run; its clients reconnect to the next one, and the charts show the longest gap
+      Stop a server during the run; its clients reconnect to the others, and the charts show the longest gap
   troupemq bench failover 10.0.0.1,10.0.0.2 --qos 2 --keep-alive 4
       Clients abandon a silent server after the Keep Alive
 

@@ -73,7 +73,7 @@ pub struct ConnectArgs {
     #[arg(long, requires = "session_expiry")]
     pub keep: bool,
 
-    /// Retry at the next server after this delay, plus up to 50% jitter, if the connection is
+    /// Retry at another server after this delay, plus up to 50% jitter, if the connection is
     /// refused or lost or the server is busy; in seconds or with a unit (500ms). Latency counts
     /// from the first attempt
     #[arg(long, value_name = "TIME", value_parser = duration)]
