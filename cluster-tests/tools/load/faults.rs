@@ -209,7 +209,7 @@ fn a_refusal_is_reported_with_its_reason_code() {
 fn an_unreachable_server_exits_with_1_and_names_the_address() {
     let address = std::net::SocketAddr::from(([127, 0, 0, 1], ports::reserve()));
     for scene in [
-        "connect --clients 1 --hold 0",
+        "connect --clients 1 --hold 10m",
         "pubsub",
         "retained",
         "offline",
@@ -225,6 +225,29 @@ fn an_unreachable_server_exits_with_1_and_names_the_address() {
             "{scene}: {told}"
         );
         assert_eq!(failures(&json, "failed attempts", ""), 0.0, "{scene}");
+    }
+}
+
+#[test]
+fn a_storm_that_retries_says_at_once_why_it_cannot_connect() {
+    let address = std::net::SocketAddr::from(([127, 0, 0, 1], ports::reserve()));
+    for options in ["", "--session-expiry 60 --resume"] {
+        let log = tempfile::NamedTempFile::new().expect("a file");
+        let script = format!(
+            "exec \"$0\" bench connect {address} --clients 20 --burst --retry 5m --quiet {options} 2>\"$1\""
+        );
+        let mut command = Command::new("sh");
+        let _running = start(command.arg("-c").arg(script).arg(program()).arg(log.path()));
+        let printed = wait::until("it prints a line", WITHIN, || {
+            let text = std::fs::read_to_string(log.path()).ok()?;
+            text.ends_with('\n').then_some(text)
+        });
+        assert!(
+            printed.starts_with(&format!("warning: cannot connect to {address}"))
+                && printed.contains("refused")
+                && printed.lines().count() == 1,
+            "{printed}"
+        );
     }
 }
 

@@ -53,6 +53,13 @@ impl Progress {
     }
 }
 
+/// Prints a warning on a line of its own, also if the progress is off.
+pub(crate) fn warn(text: &str) {
+    let mut err = io::stderr();
+    let erase = if err.is_terminal() { "\r\x1b[K" } else { "" };
+    _ = writeln!(err, "{erase}warning: {text}");
+}
+
 fn line(doing: &str, slice: &Slice, now_ns: u64) -> String {
     let mut line = format!(
         "{:>4} s  {doing}: {} connected",

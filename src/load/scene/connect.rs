@@ -5,6 +5,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::HashSet;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -27,6 +28,7 @@ use crate::net::client::{Client, Session, connect_packet};
 use crate::net::connection::Connection;
 use crate::report::Outcome;
 use crate::report::file::Details;
+use crate::report::progress;
 use crate::traffic::numbering::share;
 use crate::worker::drive::{Idle, drive};
 use crate::worker::pace::PreciseTimer;
@@ -119,9 +121,9 @@ async fn storm(
         return Ok(Err(failure));
     }
     pool.show_phase("holding");
-    // Stop early if every connection is lost for good.
+    // Stop early if no client has connected, or every connection is lost for good.
     pool.run_until(plan.hold, |totals| {
-        plan.retry.is_none() && totals.connected > 0 && totals.lost >= totals.connected
+        totals.connected == 0 || (plan.retry.is_none() && totals.lost >= totals.connected)
     })
     .await?;
     Ok(observer.at(Mark::Held))
@@ -497,7 +499,10 @@ impl Clients {
         loop {
             let server = attempts.server;
             let failure = match self.attempt(number, server, began_ns).await {
-                Ok((client, handshake)) => return Ok((Opened { client, server }, handshake)),
+                Ok((client, handshake)) => {
+                    self.names.has_begun.store(true, Ordering::Relaxed);
+                    return Ok((Opened { client, server }, handshake));
+                }
                 Err(failure) => failure,
             };
             if is_measured && rate_limit::is_refusal(&failure) {
@@ -506,6 +511,10 @@ impl Clients {
             let may_go_on = self.plan.retry.is_some() || attempts.has_untried();
             if !may_go_on || !failure.is_transient() || self.thread.is_finishing() {
                 return Err(failure);
+            }
+            // Otherwise a storm with a wrong address would retry for minutes without a word.
+            if self.plan.retry.is_some() && !self.names.has_begun.swap(true, Ordering::Relaxed) {
+                progress::warn(&format!("{failure}; retrying"));
             }
             if is_measured {
                 self.thread

@@ -182,6 +182,8 @@ struct Names {
     reconnects: bool,
     /// Whether any server has been reached.
     has_reached: AtomicBool,
+    /// Whether a client of the `connect` scene has connected, or has reported that it retries.
+    has_begun: AtomicBool,
     /// When a client last made its first connection.
     progressed: Mutex<Instant>,
 }
@@ -203,6 +205,7 @@ impl Names {
             silent: vec![None; target.servers.len()],
             reconnects: false,
             has_reached: AtomicBool::new(false),
+            has_begun: AtomicBool::new(false),
             progressed: Mutex::new(Instant::now()),
             target,
         }
