@@ -11,6 +11,7 @@ use troupemq_mqtt::ReasonCode::{NotAuthorized, Success};
 
 use super::import::IMPORTED;
 use super::{connack, node};
+use crate::access::authentication::try_log_in;
 use crate::admin::rest::api::{answer, refused};
 use crate::harness::client::{Client, Options};
 use crate::harness::permit::{Weight, acquire};
@@ -103,6 +104,37 @@ async fn an_import_saves_the_passwords_of_new_users_and_replaces_others_only_if_
         connack(node.mqtt(), &login("car", &replaced)).await,
         Success
     );
+}
+
+#[tokio::test]
+async fn an_import_without_scram_keys_keeps_those_of_chosen_passwords() {
+    let _permit = acquire(Weight::Node);
+    let (node, api) = node(|_| {});
+    let folder = tempfile::tempdir().unwrap();
+    let names = "username,password\nbus,pw\ncarol,\n";
+    fs::write(folder.path().join("names.csv"), names).unwrap();
+    let mut command = Command::new(program());
+    command.args(["user", "import", "names.csv", "--url", &api.base]);
+    command.args(["--generate-passwords", "logins.csv", "--no-scram"]);
+    let finished = run(command.current_dir(folder.path()), IMPORTED);
+    assert_eq!(finished.code, Some(0), "{finished:?}");
+
+    for (name, mechanisms) in [
+        ("carol", json!(["PLAIN"])),
+        ("bus", json!(["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"])),
+    ] {
+        let user = api.json(&format!("access/users/{name}")).await;
+        assert_eq!(user["mechanisms"], mechanisms, "{name}");
+    }
+    let saved = fs::read_to_string(folder.path().join("logins.csv")).unwrap();
+    let (_, password) = saved.trim_end().rsplit_once(',').unwrap();
+    for (password, code) in [(password, Success), ("wrong", NotAuthorized)] {
+        assert_eq!(connack(node.mqtt(), &login("carol", password)).await, code);
+    }
+    assert_eq!(try_log_in(&node, "c", "SCRAM-SHA-256").await, NotAuthorized);
+
+    let alone = api.request(Method::POST, "access/import?noScram=true");
+    refused(answer(alone.body(names)).await, 400, "generatePasswords");
 }
 
 #[tokio::test]

@@ -103,6 +103,12 @@ pub fn scram_verifier(
     )
 }
 
+#[cfg(test)]
+thread_local! {
+    /// The iterations that [`salted`] has computed on this thread.
+    pub(super) static ITERATIONS_DONE: std::cell::Cell<u32> = const { std::cell::Cell::new(0) };
+}
+
 /// The `SaltedPassword` of RFC 5802.
 pub(super) fn salted(
     mechanism: Mechanism,
@@ -110,6 +116,8 @@ pub(super) fn salted(
     salt: &[u8],
     iterations: NonZeroU32,
 ) -> Vec<u8> {
+    #[cfg(test)]
+    ITERATIONS_DONE.set(ITERATIONS_DONE.get() + iterations.get());
     let mut salted = vec![0; mechanism.key_len()];
     pbkdf2::derive(mechanism.pbkdf2(), iterations, salt, password, &mut salted);
     salted

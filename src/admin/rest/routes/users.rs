@@ -72,6 +72,8 @@ struct ImportQuery {
     generate_passwords: Option<bool>,
     /// With `generatePasswords`: for every user in the file, even if it has a password.
     replace_passwords: Option<bool>,
+    /// With `generatePasswords`: derives no SCRAM keys for them. The import is much faster, but these users cannot log in with SCRAM.
+    no_scram: Option<bool>,
     /// Checks the file and generates the passwords, but imports nothing.
     dry_run: Option<bool>,
 }
@@ -296,11 +298,17 @@ async fn import_users(
     };
     let generates_passwords = query.generate_passwords == Some(true);
     let replaces_passwords = query.replace_passwords == Some(true);
-    if replaces_passwords && !generates_passwords {
-        return Err(ApiError::invalid_query(
-            "replacePasswords",
-            "it needs generatePasswords=true",
-        ));
+    let omits_scram = query.no_scram == Some(true);
+    for (name, is_set) in [
+        ("replacePasswords", replaces_passwords),
+        ("noScram", omits_scram),
+    ] {
+        if is_set && !generates_passwords {
+            return Err(ApiError::invalid_query(
+                name,
+                "it needs generatePasswords=true",
+            ));
+        }
     }
     let seed = request.headers().get(SEED_HEADER);
     if seed.is_some_and(|seed| seed.len() < SEED_LEN_MIN) {
@@ -314,6 +322,7 @@ async fn import_users(
         password_type,
         generates_passwords,
         replaces_passwords,
+        omits_scram,
         password_seed: seed.map(|seed| hmac::Key::new(hmac::HMAC_SHA256, seed.as_bytes())),
         is_dry_run,
         users_max: None,

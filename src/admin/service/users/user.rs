@@ -57,6 +57,13 @@ impl Secret {
         (Self::Generated(password.clone()), password)
     }
 
+    /// Like `generate`, for a user that will not log in with SCRAM. It is hashed in microseconds.
+    pub(super) fn generate_without_scram(random: &mut impl CryptoRng) -> (Self, GeneratedPassword) {
+        let (_, password) = Self::generate(random);
+        let hashes = hashes::of_generated_without_scram(password.0.as_bytes(), &rand::random());
+        (Self::Hashes(hashes), password)
+    }
+
     /// Like `new`, for a row of an import, which may also have a hash of EMQX.
     pub(super) fn of_row(
         password: Option<&str>,

@@ -69,13 +69,15 @@ impl BuiltInAuthenticator {
         let iterations = self.users.iterations;
         Answer::Compute(Box::new(move || {
             let kept = hashes_of(record.as_deref());
-            if kept.is_empty() {
+            if hashes::verify(kept, &given)
+                && let Some(principal) = principal
+            {
+                return Answer::accept(principal, None);
+            }
+            if hashes::is_fast(kept) {
                 hashes::dummy_verify(&given, iterations);
             }
-            let matches = hashes::verify(kept, &given);
-            principal
-                .filter(|_| matches)
-                .map_or(REFUSED, |principal| Answer::accept(principal, None))
+            REFUSED
         }))
     }
 }

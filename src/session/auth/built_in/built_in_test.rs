@@ -290,6 +290,39 @@ fn a_generated_password_adds_its_digest_to_the_released_forms() {
     assert_eq!(hashes::of_text(form), None, "a digest cannot be imported");
 }
 
+/// The hash is from Python's `hashlib`. `verify` is all that earlier releases use.
+#[test]
+fn a_generated_password_without_scram_keys_takes_no_iterations() {
+    let iterations = || password::ITERATIONS_DONE.replace(0);
+    iterations();
+    hashes::of_generated(GENERATED.as_bytes(), &[7; 16], ITERATIONS);
+    assert_eq!(iterations(), 2 * ITERATIONS.get());
+    let stored = hashes::of_generated_without_scram(GENERATED.as_bytes(), &[7; 16]);
+    assert_eq!(
+        stored,
+        "$6$BwcHBwcHBwcHBwcHBwcHBw==$qTl1VM9wbsL/bz7TflWp5vI01rOXgEeT5XHVhSmfeQM7ipj+7kj66CKNHjwUUIB6/X0BRQDjhwOlejVtH7iI1Q== \
+         generated$TfcqEUfmg8Nnt0KWzNO7QoWPLJsKXeAsDiXCv81PAmo="
+    );
+    assert!(hashes::verify(&stored, GENERATED.as_bytes()));
+    assert_eq!(iterations(), 0);
+
+    let node = Node::new(false, false);
+    node.set("user/bus", &format!("1\0{stored}"));
+    node.set("user/disabled", &format!("0\0{stored}"));
+    iterations();
+    assert!(node.login(Some("bus"), GENERATED).unwrap().is_ok());
+    assert_eq!(iterations(), 0);
+    for (name, given) in [
+        ("bus", "Zq3vT8mK1xWc7RbN5yHd0LfB"),
+        ("disabled", GENERATED),
+        ("unknown", GENERATED),
+        ("car", GENERATED),
+    ] {
+        assert!(node.login(Some(name), given).unwrap().is_err(), "{name}");
+        assert_eq!(iterations(), ITERATIONS.get(), "every refusal: {name}");
+    }
+}
+
 #[test]
 fn only_an_accepted_generated_password_skips_the_slow_hash() {
     let node = Node::new(false, false);

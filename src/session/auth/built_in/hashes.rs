@@ -9,10 +9,11 @@
 //!
 //! A generated password is too random to be guessed, so it needs no key stretching. Its last form
 //! is `generated$` and its SHA-256 in Base64. Earlier releases ignore that, and use the first form.
+//! If the user has no SCRAM keys, the first form is a `$6$` hash.
 
 use std::num::NonZeroU32;
 
-use aws_lc_rs::digest::{SHA256, digest};
+use aws_lc_rs::digest::{SHA256, SHA512, digest};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
@@ -29,6 +30,8 @@ const GIVEN_BYTES_MAX: usize = 512;
 const EMQX: &str = "emqx$";
 /// EMQX's files do not name the parameters of PBKDF2. This number is part of the stored format.
 const EMQX_ITERATIONS: u32 = 4096;
+/// One salted SHA-512, in the format of Mosquitto.
+const SALTED_SHA512: &str = "$6$";
 const GENERATED: &str = " generated$";
 /// The letters and digits in a generated password, which make 142 bits.
 pub const GENERATED_LEN: usize = 24;
@@ -48,6 +51,22 @@ pub fn of_password(password: &[u8], salt: &[u8; 16], iterations: NonZeroU32) -> 
 pub fn of_generated(password: &[u8], salt: &[u8; 16], iterations: NonZeroU32) -> String {
     assert_eq!(password.len(), GENERATED_LEN);
     of_password(password, salt, iterations) + &generated_form(password)
+}
+
+/// Like [`of_generated`], without the SCRAM keys, which take nearly all of its time.
+///
+/// Those keys cannot be made cheaper: clients refuse fewer than the 4,096 iterations of RFC 7677.
+/// Nor can they be derived later, because whatever a node stored for that would let a reader log in.
+#[doc(hidden)]
+pub fn of_generated_without_scram(password: &[u8], salt: &[u8; 16]) -> String {
+    assert_eq!(password.len(), GENERATED_LEN);
+    let hash = digest(&SHA512, &[password, salt.as_slice()].concat());
+    format!(
+        "{SALTED_SHA512}{}${}{}",
+        STANDARD.encode(salt),
+        STANDARD.encode(hash),
+        generated_form(password)
+    )
 }
 
 fn generated_form(password: &[u8]) -> String {
@@ -164,6 +183,11 @@ pub fn verify(hashes: &str, given: &[u8]) -> bool {
                 &kept.stored_key,
             )
         })
+}
+
+/// Whether `verify` takes at most one hash, so that a refusal also needs `dummy_verify`.
+pub(super) fn is_fast(hashes: &str) -> bool {
+    hashes.is_empty() || hashes.starts_with(SALTED_SHA512)
 }
 
 /// Spends the time of a failed `verify`, to hide that a user does not exist.

@@ -140,6 +140,10 @@ enum UserCommand {
         /// Generate a password for every user in the file, even if it has one
         #[arg(long, requires = "generate_passwords")]
         replace_passwords: bool,
+        /// Derive no SCRAM keys for the generated passwords; the import is much faster, but these
+        /// users cannot log in with SCRAM
+        #[arg(long, requires = "generate_passwords")]
+        no_scram: bool,
     },
 }
 
@@ -415,6 +419,7 @@ pub(super) fn user(arguments: &UserArgs) -> Result<(), Error> {
             password_type,
             generate_passwords,
             replace_passwords,
+            no_scram,
         } => import(
             &api,
             file,
@@ -429,6 +434,7 @@ pub(super) fn user(arguments: &UserArgs) -> Result<(), Error> {
                     "replacePasswords",
                     &replace_passwords.then(|| "true".to_owned()),
                 ),
+                ("noScram", &no_scram.then(|| "true".to_owned())),
             ],
             generate_passwords.as_deref(),
             json,

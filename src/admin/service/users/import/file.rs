@@ -30,6 +30,8 @@ pub(crate) struct ImportOptions {
     pub(crate) generates_passwords: bool,
     /// Whether every other user of the file gets one too.
     pub(crate) replaces_passwords: bool,
+    /// Whether the generated passwords get no SCRAM keys.
+    pub(crate) omits_scram: bool,
     /// With the same seed, a user gets the same password. Without one, passwords are random.
     pub(crate) password_seed: Option<aws_lc_rs::hmac::Key>,
     /// Whether the file is only checked.

@@ -117,9 +117,14 @@ fn generate_passwords(
             let why = "a spreadsheet would take the name for a formula in the list of passwords; add this user alone";
             problems.add_for_user(row.line, &row.name, why);
         }
-        let (secret, password) = match &options.password_seed {
-            Some(seed) => Secret::generate(&mut generator_for(&row.name, seed)),
-            None => Secret::generate(&mut rand::rng()),
+        let mut random = match &options.password_seed {
+            Some(seed) => generator_for(&row.name, seed),
+            None => StdRng::from_seed(rand::random()),
+        };
+        let (secret, password) = if options.omits_scram {
+            Secret::generate_without_scram(&mut random)
+        } else {
+            Secret::generate(&mut random)
         };
         row.change.secret = Some(secret);
         logins.push(GeneratedLogin {
