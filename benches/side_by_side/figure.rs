@@ -38,6 +38,7 @@ pub const P99: Figure = lower("latency, p99", "ms");
 pub const EVENT_DELAY: Figure = lower("last event after the storm", "ms");
 pub const CONNECTION_MEMORY: Figure = lower("memory per idle connection", "KiB");
 pub const MESSAGE_MEMORY: Figure = lower("memory per queued message", "bytes");
+pub const PEAK_MEMORY: Figure = lower("peak memory of a node", "MiB");
 pub const CORES: Figure = lower("CPU in use", "cores");
 pub const DISK_WRITES: Figure = lower("disk writes", "per node and second");
 pub const RESUMED: Figure = higher("TLS sessions resumed", "%");

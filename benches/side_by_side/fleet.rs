@@ -1,10 +1,13 @@
 //! `troupemq bench fleet` with TLS and logins: without a failure, through a crash, and through a
-//! silent machine.
+//! silent machine. The large fleet runs only through a crash.
 
+use std::ops::Range;
+use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use troupemq::load::{self, Mark, Observer, show};
+use troupemq::mqtt::ProtocolVersion;
 
 use super::figure::{self, Figure, Round};
 use super::generator::{self, Outcome};
@@ -56,30 +59,87 @@ pub fn description(settings: &Settings) -> String {
     )
 }
 
+/// Like [`description`], for the large fleet.
+pub fn large_description(settings: &Settings) -> String {
+    format!(
+        "Large fleet: {} devices with MQTT 5 send {} readings a second for {} s, with \
+         [its own settings](../docs/internals/benchmarks.md#the-large-fleet).",
+        show(settings.large_devices as f64),
+        show(settings.fleet_rate as f64),
+        large_duration_s(settings),
+    )
+}
+
 pub fn play(stage: &Stage<'_>, failure: Option<NodeFailure>) -> Result<Round, Failure> {
     let settings = stage.settings;
-    let files = stage.files.as_ref().ok_or("the scene needs users")?.path();
-    // The devices take the logins before this one.
-    let backend = logins::read(files)?.pop().ok_or("there is no login")?;
-    let mut command = generator::bench(&settings.generator, "fleet", &stage.target());
+    let mut command = fleet_command(stage, 0..settings.devices, failure)?;
     command
-        .arg(format!("--devices={}", settings.devices))
         .arg(format!("--rate={}", settings.fleet_rate))
         .arg(format!("--duration={}", settings.fleet_s))
+        .arg(format!("--threads={}", settings.load_threads));
+    measure(stage, vec![command], failure)
+}
+
+/// Two generators share the devices, because one process often may not open enough files.
+pub fn play_large(stage: &mut Stage<'_>) -> Result<Round, Failure> {
+    let settings = stage.settings;
+    stage.version = ProtocolVersion::V5;
+    let half = settings.large_devices / 2;
+    let mut commands = Vec::new();
+    for devices in [0..half, half..settings.large_devices] {
+        let mut command = fleet_command(stage, devices, Some(CRASH))?;
+        command
+            .arg(format!("--rate={}", settings.fleet_rate as f64 / 2.0))
+            .arg(format!("--duration={}", large_duration_s(settings)))
+            .arg(format!("--threads={}", settings.load_threads.div_ceil(2)))
+            .args(["--command-rate=10", "--dashboards=2", "--keep-alive=60"]);
+        commands.push(command);
+    }
+    measure(stage, commands, Some(CRASH))
+}
+
+/// Readings must go on until all devices are back, which takes longer than in the other fleets.
+fn large_duration_s(settings: &Settings) -> usize {
+    2 * settings.fleet_s
+}
+
+/// The command for the devices that have the logins at these positions.
+fn fleet_command(
+    stage: &Stage<'_>,
+    devices: Range<usize>,
+    failure: Option<NodeFailure>,
+) -> Result<Command, Failure> {
+    let settings = stage.settings;
+    let files = stage.files.as_ref().ok_or("the scene needs users")?.path();
+    let mut logins = logins::read(files)?;
+    let backend = logins.pop().ok_or("there is no login")?;
+    let file = files.join(format!("devices-{}.csv", devices.start));
+    let own = logins.get(devices).ok_or("there are too few logins")?;
+    logins::write(&file, own)?;
+    let mut command = generator::bench(&settings.generator, "fleet", &stage.target());
+    command
+        .arg(format!("--devices={}", own.len()))
         .arg(format!("--payload={}", settings.payload_bytes))
         .arg(format!("--handshakes={}", settings.handshakes))
-        .arg(format!("--threads={}", settings.load_threads))
         .args(failure.map(|failure| format!("--drain={}", pick(failure.drain_s, 5))))
         .args(["--tls", "--insecure", "--user", &backend.name, "--logins"])
-        .arg(files.join(logins::FILE))
+        .arg(file)
         .env("TROUPEMQ_MQTT_PASSWORD", backend.password);
+    Ok(command)
+}
+
+fn measure(
+    stage: &Stage<'_>,
+    commands: Vec<Command>,
+    failure: Option<NodeFailure>,
+) -> Result<Round, Failure> {
     let mut meter = Meter {
         pids: stage.pids(),
         failure,
         begin: None,
         values: Vec::new(),
     };
-    let outcome = generator::run(command, &mut meter)?;
+    let outcome = generator::run_together(commands, &mut meter)?;
     let faults = outcome.faults.join("; ");
     if outcome.figure("readings").is_none() {
         return Err(format!("the fleet did not finish: {faults}").into());
@@ -145,9 +205,14 @@ impl Meter {
             let node_seconds = time.as_secs_f64() * self.pids.len() as f64;
             let cpu = after.cpu.saturating_sub(before.cpu);
             let megabytes = (after.written_bytes - before.written_bytes) as f64 / 1e6;
+            let mut peak_bytes = 0;
+            for &pid in &self.pids {
+                peak_bytes = proc::peak_bytes(pid)?.max(peak_bytes);
+            }
             self.values = vec![
                 (figure::CORES, cpu.div_duration_f64(time)),
                 (figure::WRITTEN, megabytes / node_seconds),
+                (figure::PEAK_MEMORY, (peak_bytes >> 20) as f64),
             ];
             if let Some((after, before)) = after.disk_writes.zip(before.disk_writes) {
                 self.values

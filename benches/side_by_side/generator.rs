@@ -3,15 +3,15 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::io::{BufRead, BufReader, Write};
+use std::io::{BufRead, BufReader, Lines, Write};
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::{ChildStdin, ChildStdout, Command, Stdio};
 
 use serde::Deserialize;
 use tempfile::NamedTempFile;
 use troupemq::load::{
-    ConnectPace, ConnectPlan, FlowPlan, Mark, Observer, OfflinePlan, Plan, RetainedPlan, Scene,
-    Shape, Slice, TargetPlan, Times,
+    ConnectPace, ConnectPlan, FlowPlan, Mark, Observer, OfflinePlan, Plan, RetainedPlan, RunResult,
+    Scene, Shape, Slice, TargetPlan, Times,
 };
 
 use crate::Failure;
@@ -104,34 +104,95 @@ pub fn bench(program: &Path, options: &str, target: &TargetPlan) -> Command {
 }
 
 /// The load generator waits at each mark until the observer has returned.
-pub fn run(mut command: Command, observer: &mut dyn Observer) -> Result<Outcome, Failure> {
-    let (result, log) = (NamedTempFile::new()?, NamedTempFile::new()?);
-    command
-        .args(["--quiet", "--json"])
-        .arg(result.path())
-        .env("TROUPEMQ_BENCH_MARKS", "1")
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .stderr(log.reopen()?);
-    let process = Process::start(&mut command)?;
-    let mut input = process.child().stdin.take().expect("a pipe");
-    let output = process.child().stdout.take().expect("a pipe");
+pub fn run(command: Command, observer: &mut dyn Observer) -> Result<Outcome, Failure> {
+    run_together(vec![command], observer)
+}
+
+/// Like [`run`], for the parts of one fleet. The observer gets a mark when all have reached it.
+pub fn run_together(
+    commands: Vec<Command>,
+    observer: &mut dyn Observer,
+) -> Result<Outcome, Failure> {
+    let mut generators = commands
+        .into_iter()
+        .map(Generator::start)
+        .collect::<Result<Vec<_>, _>>()?;
     let mut has_marks = false;
-    for line in BufReader::new(output).lines() {
-        let line = line?;
-        if let Some(mark) = MARKS.into_iter().find(|mark| format!("{mark:?}") == line) {
-            has_marks = true;
-            observer.at(mark)?;
-            writeln!(input)?;
+    loop {
+        let mut waiting = Vec::new();
+        for generator in &mut generators {
+            if let Some(mark) = generator.next_mark()? {
+                waiting.push((mark, generator));
+            }
+        }
+        let Some(&(mark, _)) = waiting.first() else {
+            break;
+        };
+        has_marks = true;
+        observer.at(mark)?;
+        for (_, generator) in waiting {
+            writeln!(generator.input)?;
         }
     }
-    let log = fs::read_to_string(log.path())?;
-    let outcome: Outcome = serde_json::from_slice(&fs::read(result.path())?)
-        .map_err(|error| format!("the load generator wrote no result ({error}): {log}"))?;
+    let mut results = generators.iter().map(Generator::result);
+    let mut all = results.next().ok_or("there is no load generator")??;
+    for result in results {
+        all.add_fleet(result?);
+    }
+    let outcome: Outcome = serde_json::from_value(all.json())?;
     if outcome.faults.is_empty() && !has_marks {
         return Err("the load generator is too old; unset TROUPEMQ_BENCH_GENERATOR".into());
     }
     Ok(outcome)
+}
+
+/// A running `troupemq bench`.
+struct Generator {
+    _process: Process,
+    input: ChildStdin,
+    output: Lines<BufReader<ChildStdout>>,
+    result: NamedTempFile,
+    log: NamedTempFile,
+}
+
+impl Generator {
+    fn start(mut command: Command) -> Result<Self, Failure> {
+        let (result, log) = (NamedTempFile::new()?, NamedTempFile::new()?);
+        command
+            .args(["--quiet", "--json"])
+            .arg(result.path())
+            .env("TROUPEMQ_BENCH_MARKS", "1")
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(log.reopen()?);
+        let process = Process::start(&mut command)?;
+        let input = process.child().stdin.take().expect("a pipe");
+        let output = process.child().stdout.take().expect("a pipe");
+        Ok(Self {
+            _process: process,
+            input,
+            output: BufReader::new(output).lines(),
+            result,
+            log,
+        })
+    }
+
+    /// `None` once the generator has exited.
+    fn next_mark(&mut self) -> Result<Option<Mark>, Failure> {
+        for line in &mut self.output {
+            let line = line?;
+            if let Some(mark) = MARKS.into_iter().find(|mark| format!("{mark:?}") == line) {
+                return Ok(Some(mark));
+            }
+        }
+        Ok(None)
+    }
+
+    fn result(&self) -> Result<RunResult, Failure> {
+        let log = fs::read_to_string(self.log.path())?;
+        RunResult::read(self.result.path())
+            .map_err(|error| format!("the load generator wrote no result ({error}): {log}").into())
+    }
 }
 
 fn connect(plan: &ConnectPlan) -> String {

@@ -16,10 +16,19 @@ pub struct Login {
 
 /// Writes the file with random passwords, for a broker that does not generate its own.
 pub fn generate(directory: &Path, count: usize) -> Result<Vec<Login>, Failure> {
-    let row = |number| format!("u{number},{:032x}\n", rand::random::<u128>());
-    let rows: String = (0..count).map(row).collect();
-    fs::write(directory.join(FILE), format!("{HEADER}\n{rows}"))?;
-    read(directory)
+    let login = |number| Login {
+        name: format!("u{number}"),
+        password: format!("{:032x}", rand::random::<u128>()),
+    };
+    let logins: Vec<Login> = (0..count).map(login).collect();
+    write(&directory.join(FILE), &logins)?;
+    Ok(logins)
+}
+
+pub fn write(file: &Path, logins: &[Login]) -> Result<(), Failure> {
+    let row = |login: &Login| format!("{},{}\n", login.name, login.password);
+    let rows: String = logins.iter().map(row).collect();
+    Ok(fs::write(file, format!("{HEADER}\n{rows}"))?)
 }
 
 pub fn read(directory: &Path) -> Result<Vec<Login>, Failure> {

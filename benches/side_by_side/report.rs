@@ -332,7 +332,13 @@ impl<'a> Report<'a> {
                 ]
                 .join(" ");
             }
-            Part::Defaults => return defaults::description(settings),
+            Part::Defaults => {
+                return [
+                    defaults::description(settings),
+                    fleet::large_description(settings),
+                ]
+                .join(" ");
+            }
             Part::OneNode | Part::Alone => {}
         }
         let version = if settings.version == ProtocolVersion::V5 {

@@ -115,6 +115,14 @@ static SCENES: &[Scene] = &[
     default("rate-1000", "1,000 messages a second", |stage| {
         ordinary::play(stage, 1_000)
     }),
+    Scene {
+        tls: Some(Tls::LargeFleet),
+        ..default(
+            "large-fleet",
+            "Large fleet, a node crashes",
+            fleet::play_large,
+        )
+    },
     one("connect", "Connect, clean start", storm),
     one(
         "connect-subscribe",

@@ -24,7 +24,9 @@
 //! - `_ORDINARY_S`: the seconds measured at ordinary load, in an idle cluster, and in the part
 //!   `clusters`
 //! - `_DEVICES`: devices in the fleet and the persistent storm of the part `clusters`
-//! - `_FLEET_RATE`, `_FLEET_S`: the fleet's readings per second, and the seconds measured
+//! - `_LARGE_DEVICES`: devices in the large fleet
+//! - `_FLEET_RATE`, `_FLEET_S`: a fleet's readings per second, and the seconds measured, which are
+//!   doubled for the large fleet
 //! - `_PAIRS`, `_WINDOW`, `_RATE`: pairs, their messages in flight, and the fixed rate
 //! - `_FAN`: subscribers in the fan-out, and publishers in the fan-in
 //! - `_SHARED`: publishers to a shared subscription with ten members
@@ -71,6 +73,7 @@ pub struct Settings {
     pub ordinary: Duration,
     /// Persistent subscribers in the comparison of clusters.
     pub devices: usize,
+    pub large_devices: usize,
     /// Readings per second of the whole fleet.
     pub fleet_rate: usize,
     pub fleet_s: usize,
@@ -128,6 +131,7 @@ impl Settings {
             serial: number("SERIAL", pick(1_000, 100))?,
             ordinary: Duration::from_secs(u64::try_from(number("ORDINARY_S", pick(5, 1))?)?),
             devices: number("DEVICES", pick(300, 30))?,
+            large_devices: number("LARGE_DEVICES", pick(24_000, 120))?,
             fleet_rate: number("FLEET_RATE", pick(500, 30))?,
             fleet_s: number("FLEET_S", pick(30, 3))?,
             sources: parse_sources("127.0.0.1..127.0.0.8")?,
@@ -150,6 +154,7 @@ impl Settings {
         let clients = settings
             .clients
             .max(settings.tls_clients)
+            .max(settings.large_devices / 2)
             .max(settings.serial);
         raise_file_limit(
             clients

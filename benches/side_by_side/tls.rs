@@ -21,6 +21,7 @@ use crate::common::nodes::{GRACE_PERIOD_S, Shape, Trio, free_address};
 use crate::common::process::output;
 
 const GENERATE: &str = "--generate-passwords";
+const NO_SCRAM: &str = "--no-scram";
 const BUILT_IN_USERS: &str = "<security><authentication><built-in/></authentication></security>";
 /// This is what `troupemq init` writes, besides the grace period.
 const RECOMMENDED: &str = "<security>
@@ -46,6 +47,8 @@ pub enum Tls {
     Tickets,
     /// The setup of `troupemq init cluster --secure`.
     Recommended,
+    /// The same, with the users of the large fleet.
+    LargeFleet,
 }
 
 impl Tls {
@@ -55,6 +58,7 @@ impl Tls {
             Self::Tickets => 0,
             // The fleet's backend and dashboards share one more.
             Self::Recommended => settings.devices + 1,
+            Self::LargeFleet => settings.large_devices + 1,
         }
     }
 
@@ -82,7 +86,7 @@ impl Tls {
                 more: &format!("{}{BUILT_IN_USERS}", shape.more),
                 ..shape
             })?,
-            Self::Recommended => with_users(Shape {
+            Self::Recommended | Self::LargeFleet => with_users(Shape {
                 more: RECOMMENDED,
                 grace_period_s: Some(GRACE_PERIOD_S),
                 protection: "<connect-overload-protection/>",
@@ -142,15 +146,18 @@ fn add_users(
     };
     run("role set device --topic # --subscribe $client-events/#")?;
     let mut generated = GENERATED.lock();
-    if run("user import --help")?.contains(GENERATE) {
+    let help = run("user import --help")?;
+    if help.contains(GENERATE) {
         let names: Vec<String> = (0..count).map(|number| format!("u{number}\n")).collect();
         fs::write(
             directory.join("names.csv"),
             format!("username\n{}", names.concat()),
         )?;
-        run(&format!(
-            "user import names.csv --role device {GENERATE} {LOGINS}"
-        ))?;
+        let mut import = format!("user import names.csv --role device {GENERATE} {LOGINS}");
+        if help.contains(NO_SCRAM) {
+            import = format!("{import} {NO_SCRAM}");
+        }
+        run(&import)?;
         *generated = Some(fs::read(directory.join(LOGINS))?);
     } else {
         let logins = generated

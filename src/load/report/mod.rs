@@ -2,6 +2,7 @@
 //! generator was the bottleneck.
 
 pub(crate) mod chart;
+mod combine;
 pub(crate) mod file;
 mod headline;
 pub(crate) mod html;
