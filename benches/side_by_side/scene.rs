@@ -99,10 +99,16 @@ static SCENES: &[Scene] = &[
     }),
     Scene {
         tls: Some(Tls::Passwords),
+        ..default("tls-passwords", "TLS and generated passwords", |stage| {
+            tls::passwords(stage, &[])
+        })
+    },
+    Scene {
+        tls: Some(Tls::Passwords),
         ..default(
-            "tls-passwords",
-            "TLS and generated passwords",
-            tls::passwords,
+            "tls-classical",
+            "TLS without the post-quantum key exchange",
+            |stage| tls::passwords(stage, &["--no-post-quantum"]),
         )
     },
     Scene {

@@ -107,10 +107,10 @@ impl Tls {
     }
 }
 
-pub fn passwords(stage: &mut Stage<'_>) -> Result<Round, Failure> {
+pub fn passwords(stage: &mut Stage<'_>, options: &[&str]) -> Result<Round, Failure> {
     let files = stage.files.as_ref().ok_or("the scene needs users")?;
-    let logins = files.path().join(LOGINS);
-    storm(stage, &[&format!("--logins={}", logins.display())])
+    let logins = format!("--logins={}", files.path().join(LOGINS).display());
+    storm(stage, &[options, &[logins.as_str()]].concat())
 }
 
 pub fn tickets(stage: &mut Stage<'_>) -> Result<Round, Failure> {

@@ -161,7 +161,7 @@ fn play(
     steps.check(&plan.scene)?;
     plan::check_logins(logins.len(), plan.clients(), "clients")?;
     raise_file_limit(plan.clients())?;
-    let mut target = Target::find(&plan.target)?;
+    let mut target = Target::find_with(&plan.target, !steps.no_post_quantum)?;
     target.logins = logins;
     if steps.tls_other_server {
         target.rotate_tickets()?;

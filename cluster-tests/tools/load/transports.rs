@@ -52,7 +52,7 @@ fn every_transport_carries_the_load() {
         }
         // Connect more clients at once than rustls keeps tickets for. Those reported as resumed
         // must really be.
-        for (resume, resumed) in [("--tls-resume", 40.0), ("", 0.0)] {
+        for (resume, resumed) in [("--tls-resume", 40.0), ("--no-post-quantum", 0.0)] {
             let json = fine(
                 server,
                 &format!("connect --clients 40 --burst --hold 0 {websocket} {tls} {resume}"),

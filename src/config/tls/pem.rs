@@ -4,9 +4,12 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use tokio_rustls::rustls::crypto::CryptoProvider;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
-use tokio_rustls::rustls::{ClientConfig, DEFAULT_VERSIONS, Error, RootCertStore, ServerConfig};
+use tokio_rustls::rustls::{
+    ClientConfig, DEFAULT_VERSIONS, Error, NamedGroup, RootCertStore, ServerConfig,
+};
 
 use super::key_exchange::{Resolver, for_server, provider};
 use super::store::without_mistagged_public_key;
@@ -35,13 +38,34 @@ pub fn client_config(
     trust: Trust<'_>,
     identity: Option<(&Path, &Path)>,
 ) -> Result<ClientConfig, String> {
+    client_config_with(provider(), trust, identity)
+}
+
+/// Like [`client_config`], for a client that does not offer the post-quantum key exchange.
+#[doc(hidden)]
+pub fn classical_client_config(
+    trust: Trust<'_>,
+    identity: Option<(&Path, &Path)>,
+) -> Result<ClientConfig, String> {
+    let mut provider = provider();
+    provider
+        .kx_groups
+        .retain(|group| group.name() != NamedGroup::X25519MLKEM768);
+    client_config_with(provider, trust, identity)
+}
+
+fn client_config_with(
+    provider: CryptoProvider,
+    trust: Trust<'_>,
+    identity: Option<(&Path, &Path)>,
+) -> Result<ClientConfig, String> {
     let (roots, listed) = match trust {
         Trust::Any => (None, Vec::new()),
         Trust::Issued(file) => (Some(roots(file)?.0), Vec::new()),
         Trust::IssuedOrListed(file) => roots(file).map(|(roots, listed)| (Some(roots), listed))?,
     };
     let builder = verify::client_builder(
-        Arc::new(provider()),
+        Arc::new(provider),
         DEFAULT_VERSIONS,
         roots,
         Exceptions::Listed(listed),

@@ -70,6 +70,11 @@ impl Target {
     /// # Errors
     /// `Plan` if a server cannot be resolved or a file cannot be read.
     pub fn find(plan: &TargetPlan) -> Result<Self, Failure> {
+        Self::find_with(plan, true)
+    }
+
+    /// Like [`Self::find`], with the choice whether TLS offers the post-quantum key exchange.
+    pub(crate) fn find_with(plan: &TargetPlan, is_post_quantum: bool) -> Result<Self, Failure> {
         let port = default_port(plan.tls.is_some(), plan.websocket.is_some());
         let servers = plan
             .servers
@@ -88,7 +93,11 @@ impl Target {
         Ok(Self {
             servers,
             version: plan.version,
-            tls: plan.tls.as_ref().map(Tls::new).transpose()?,
+            tls: plan
+                .tls
+                .as_ref()
+                .map(|tls| Tls::new(tls, is_post_quantum))
+                .transpose()?,
             websocket: plan.websocket.clone(),
             username: plan.username.clone(),
             password: plan.password.clone(),

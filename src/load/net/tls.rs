@@ -42,7 +42,7 @@ pub(crate) struct Tls {
 impl Tls {
     /// # Errors
     /// `Plan` if a file is unreadable or invalid.
-    pub(crate) fn new(plan: &TlsPlan) -> Result<Self, Failure> {
+    pub(crate) fn new(plan: &TlsPlan, is_post_quantum: bool) -> Result<Self, Failure> {
         let trust = if plan.insecure {
             Trust::Any
         } else {
@@ -52,7 +52,12 @@ impl Tls {
             .identity
             .as_ref()
             .map(|(certificate, key)| (certificate.as_path(), key.as_path()));
-        let mut config = pem::client_config(trust, identity).map_err(Failure::Plan)?;
+        let config = if is_post_quantum {
+            pem::client_config(trust, identity)
+        } else {
+            pem::classical_client_config(trust, identity)
+        };
+        let mut config = config.map_err(Failure::Plan)?;
         config.resumption = if plan.resume {
             Resumption::store(Arc::new(Tickets::new()))
         } else {
@@ -115,4 +120,26 @@ impl Tls {
 
 fn name(host: &str) -> Result<ServerName<'static>, Failure> {
     pem::server_name(host).map_err(Failure::Plan)
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio_rustls::rustls::NamedGroup;
+
+    use super::*;
+
+    #[test]
+    fn the_post_quantum_key_exchange_can_be_left_out() {
+        let groups = |is_post_quantum| {
+            let plan = TlsPlan {
+                insecure: true,
+                ..TlsPlan::default()
+            };
+            let tls = Tls::new(&plan, is_post_quantum).unwrap();
+            let offered = &tls.configs[0].crypto_provider().kx_groups;
+            Vec::from_iter(offered.iter().map(|group| group.name()))
+        };
+        assert_eq!(groups(true)[0], NamedGroup::X25519MLKEM768);
+        assert_eq!(groups(false), groups(true)[1..]);
+    }
 }

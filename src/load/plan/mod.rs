@@ -87,6 +87,8 @@ pub struct ConnectSteps {
     pub resume: bool,
     /// Each client gets its TLS ticket from another server than the one that it then connects to.
     pub tls_other_server: bool,
+    /// The clients do not offer the post-quantum key exchange of TLS.
+    pub no_post_quantum: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq)]

@@ -95,6 +95,9 @@ pub(super) fn of_plan(plan: &Plan, steps: ConnectSteps) -> Map<String, Value> {
             if steps.tls_other_server {
                 add("tls_other_server", json!(true));
             }
+            if steps.no_post_quantum {
+                add("no_post_quantum", json!(true));
+            }
         }
         Scene::Flow(scene) => {
             add("publishers", json!(scene.shape.publishers()));

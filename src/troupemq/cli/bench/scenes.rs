@@ -87,6 +87,10 @@ pub struct ConnectArgs {
     /// servers with different host names need --server-name
     #[arg(long, requires = "tls_resume")]
     tls_other_server: bool,
+
+    /// Do not offer the post-quantum key exchange of TLS, like a device with an older library
+    #[arg(long, requires = "tls")]
+    no_post_quantum: bool,
 }
 
 impl ConnectArgs {
@@ -95,6 +99,7 @@ impl ConnectArgs {
         steps.subscribe = self.subscribe;
         steps.resume = self.resume;
         steps.tls_other_server = self.tls_other_server;
+        steps.no_post_quantum = self.no_post_quantum;
         steps
     }
 
