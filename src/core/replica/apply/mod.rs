@@ -1,60 +1,26 @@
 //! Applies a Raft entry: advances the shard's time, skips resent commands and dispatches the rest.
 
 mod channel;
-mod connect;
-mod ending;
-mod enqueue;
-mod excess;
 mod expiry;
-mod failover;
-mod group;
 mod identity;
 mod outbox;
-mod presence;
-mod removal;
+mod queues;
 mod restore;
 mod retain;
 mod scope;
-mod session;
+mod sessions;
 mod upload;
-mod will_check;
 
 #[cfg(test)]
 mod apply_test;
-#[cfg(test)]
-mod assigned_test;
-#[cfg(test)]
-mod connect_test;
-#[cfg(test)]
-mod consumer_test;
-#[cfg(test)]
-mod deadlines_test;
-#[cfg(test)]
-mod excess_test;
-#[cfg(test)]
-mod failover_test;
-#[cfg(test)]
-mod grace_test;
-#[cfg(test)]
-mod held_test;
 #[cfg(test)]
 mod identity_test;
 #[cfg(test)]
 mod large_payload_test;
 #[cfg(test)]
-mod limits_test;
-#[cfg(test)]
-mod presence_test;
-#[cfg(test)]
 mod property_test;
 #[cfg(test)]
-mod queue_test;
-#[cfg(test)]
-mod removal_test;
-#[cfg(test)]
 mod retained_cursor_test;
-#[cfg(test)]
-mod session_test;
 
 use self::scope::Scope;
 use crate::fault_injection::{InjectedFault, is_injected};
@@ -182,7 +148,7 @@ impl State {
                     is_interrupted: *initiator == Initiator::Unspecified
                         && *reason_code == Some(ReasonCode::ServerShuttingDown.byte()),
                     waits_in_version_8: *initiator != Initiator::Client
-                        && reason_code.is_some_and(ending::waits_in_version_8),
+                        && reason_code.is_some_and(sessions::ending::waits_in_version_8),
                     will: WillAction::of(*will),
                     sent_seq: Some(*sent_seq),
                     session_expiry_interval_s: *session_expiry_interval_s,

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use bytestring::ByteString;
 
-use super::scope::Scope;
 use crate::mqtt::Message;
+use crate::replica::apply::scope::Scope;
 use crate::replica::event::Outcome;
 use crate::replica::message::shift;
 use crate::replica::outbox::OutboxEvent;
@@ -15,7 +15,7 @@ use crate::replica::state::State;
 
 impl State {
     /// See `Extension::Announce`.
-    pub(super) fn announce(
+    pub(in crate::replica::apply) fn announce(
         &mut self,
         scope: &mut Scope,
         expected: &[(ByteString, u64)],

@@ -30,7 +30,7 @@ fn with_grace(grace_s: u32) -> [Bench; 2] {
     [since::QUEUE_EXCESS, since::GRACE_PERIODS].map(|version| with_rules(version, grace_s))
 }
 
-pub(super) fn session(client: &str) -> QueueOwner {
+pub(in crate::replica::apply) fn session(client: &str) -> QueueOwner {
     QueueOwner::Session(client.into())
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytestring::ByteString;
 
-use super::scope::Scope;
+use crate::replica::apply::scope::Scope;
 use crate::replica::due::DueKey;
 use crate::replica::event::QueueEvent;
 use crate::replica::ids::ConnectionRef;
@@ -90,7 +90,11 @@ impl State {
         }
     }
 
-    pub(super) fn decide_wills(&mut self, scope: &mut Scope, decisions: &[(Position, bool)]) {
+    pub(in crate::replica::apply) fn decide_wills(
+        &mut self,
+        scope: &mut Scope,
+        decisions: &[(Position, bool)],
+    ) {
         for (id, is_allowed) in decisions {
             for will in self
                 .sessions
@@ -103,7 +107,7 @@ impl State {
         }
     }
 
-    pub(super) fn record_login(
+    pub(in crate::replica::apply) fn record_login(
         &mut self,
         client: &ByteString,
         connection: ConnectionRef,

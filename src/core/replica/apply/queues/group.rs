@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use bytestring::ByteString;
 
-use super::scope::Scope;
 use crate::fault_injection::{QueueFault, is_queue_fault};
 use crate::mqtt::{GroupId, Message, QoS, SubscriptionIds};
+use crate::replica::apply::scope::Scope;
 use crate::replica::command::{Assignment, DeclareCommand};
 use crate::replica::event::{Event, QueueEvent};
 use crate::replica::ids::ConnectionRef;
@@ -22,7 +22,7 @@ use crate::signal::removal::RemovalReason;
 
 impl State {
     /// Queues one message, creating the queue if needed. The given limits replace the stored ones.
-    pub(super) fn enqueue_for_group(
+    pub(in crate::replica::apply) fn enqueue_for_group(
         &mut self,
         scope: &mut Scope,
         id: &GroupId,
@@ -69,7 +69,7 @@ impl State {
     }
 
     /// Applies the steps of deliveries to members.
-    pub(super) fn acknowledge_shared(
+    pub(in crate::replica::apply) fn acknowledge_shared(
         &mut self,
         scope: &mut Scope,
         id: &GroupId,
@@ -93,7 +93,7 @@ impl State {
 
     /// Moves entries to members' sessions, skipping those that have expired or were discarded. With
     /// `named`, the events name the group, which version 2 nodes cannot decode.
-    pub(super) fn assign_shared(
+    pub(in crate::replica::apply) fn assign_shared(
         &mut self,
         scope: &mut Scope,
         id: &GroupId,
@@ -179,12 +179,16 @@ impl State {
     }
 
     /// Returns unsent messages to their groups, in order. Sent ones stay with the session.
-    pub(super) fn return_unsent(&mut self, scope: &mut Scope, client: &ByteString) {
+    pub(in crate::replica::apply) fn return_unsent(
+        &mut self,
+        scope: &mut Scope,
+        client: &ByteString,
+    ) {
         self.return_chosen(scope, client, |_| true);
     }
 
     /// `seqs` are in ascending order.
-    pub(super) fn return_assigned(
+    pub(in crate::replica::apply) fn return_assigned(
         &mut self,
         scope: &mut Scope,
         client: &ByteString,
@@ -266,7 +270,11 @@ impl State {
         }
     }
 
-    pub(super) fn declare(&mut self, scope: &mut Scope, declare: &DeclareCommand) {
+    pub(in crate::replica::apply) fn declare(
+        &mut self,
+        scope: &mut Scope,
+        declare: &DeclareCommand,
+    ) {
         let head = QueueHead::new(declare.queue_limit, declare.discard_oldest);
         for id in &declare.groups {
             self.ensure_group(scope, id, &head);
@@ -278,7 +286,7 @@ impl State {
 
     /// Makes the shared subscriptions of a client wait for it, except those that queue nothing for
     /// it.
-    pub(super) fn await_member(&mut self, scope: &Scope, client: &str) {
+    pub(in crate::replica::apply) fn await_member(&mut self, scope: &Scope, client: &str) {
         let Some(session) = self.sessions.get(client).filter(|_| !is_internal(client)) else {
             return;
         };
@@ -310,7 +318,7 @@ impl State {
         }
     }
 
-    pub(super) fn end_wait(&mut self, group: GroupId) {
+    pub(in crate::replica::apply) fn end_wait(&mut self, group: GroupId) {
         self.waits.end(&group, &mut self.dirty);
         self.queue_events.push(QueueEvent::Waiting {
             group,

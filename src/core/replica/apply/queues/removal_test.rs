@@ -374,7 +374,7 @@ fn before_cluster_version_8_each_shared_queue_is_numbered_from_1() {
 }
 
 /// A clean session on node 1 that is a member of `workers`.
-pub(super) fn with_worker(wait_s: Option<u32>, qos: QoS) -> Bench {
+pub(in crate::replica::apply) fn with_worker(wait_s: Option<u32>, qos: QoS) -> Bench {
     let mut bench = Bench::new();
     wait_s
         .into_iter()
@@ -399,7 +399,7 @@ pub(super) fn with_worker(wait_s: Option<u32>, qos: QoS) -> Bench {
     bench
 }
 
-pub(super) fn ended(initiator: Initiator, code: Option<ReasonCode>) -> Command {
+pub(in crate::replica::apply) fn ended(initiator: Initiator, code: Option<ReasonCode>) -> Command {
     let client = "c".into();
     let connection = on(1, 1, 1);
     let reason_code = code.map(ReasonCode::byte);

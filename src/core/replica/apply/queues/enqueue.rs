@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use bytestring::ByteString;
 
-use super::scope::Scope;
 use crate::mqtt::{Message, QoS, ReasonCode};
+use crate::replica::apply::scope::Scope;
 use crate::replica::command::{Identity, RoutingOptions, Subject, Target};
 use crate::replica::event::Outcome;
 use crate::replica::ids::ConnectionRef;
@@ -19,7 +19,7 @@ use crate::tenant;
 
 impl State {
     /// Queues one message for each target.
-    pub(super) fn enqueue(
+    pub(in crate::replica::apply) fn enqueue(
         &mut self,
         scope: &mut Scope,
         message: &Arc<Message>,
@@ -94,7 +94,7 @@ impl State {
         }
     }
 
-    pub(super) fn enqueue_for_session(
+    pub(in crate::replica::apply) fn enqueue_for_session(
         &mut self,
         scope: &mut Scope,
         client: &ByteString,
@@ -195,7 +195,7 @@ impl State {
     }
 
     /// Applies delivery steps from the session's current connection.
-    pub(super) fn acknowledge(
+    pub(in crate::replica::apply) fn acknowledge(
         &mut self,
         scope: &mut Scope,
         client: &ByteString,
@@ -240,7 +240,7 @@ impl State {
     }
 
     /// `drop_detail` becomes the last user property of each dropped message.
-    pub(super) fn report_lost_with(
+    pub(in crate::replica::apply) fn report_lost_with(
         &mut self,
         scope: &mut Scope,
         owner: &QueueOwner,

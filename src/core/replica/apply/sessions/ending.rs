@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use bytestring::ByteString;
 
-use super::identity::SessionChange;
-use super::scope::Scope;
 use crate::mqtt::{Message, ReasonCode};
+use crate::replica::apply::identity::SessionChange;
+use crate::replica::apply::scope::Scope;
 use crate::replica::event::Event;
 use crate::replica::ids::{ConnectionRef, Incarnation, NodeId};
 use crate::replica::outbox::OutboxEvent;
@@ -21,7 +21,7 @@ use crate::signal::{EndedOn, Initiator, LifecycleEvent};
 
 /// Whether a connection that the broker ends with this code starts a wait in the log entries of
 /// cluster version 8.
-pub(super) fn waits_in_version_8(reason_code: u8) -> bool {
+pub(in crate::replica::apply) fn waits_in_version_8(reason_code: u8) -> bool {
     use ReasonCode::{ServerBusy, ServerShuttingDown, ServerUnavailable};
     [ServerShuttingDown, ServerUnavailable, ServerBusy]
         .iter()
@@ -30,7 +30,7 @@ pub(super) fn waits_in_version_8(reason_code: u8) -> bool {
 
 impl State {
     /// Ends a connection if it is still the session's.
-    pub(super) fn disconnect(
+    pub(in crate::replica::apply) fn disconnect(
         &mut self,
         scope: &mut Scope,
         client: &ByteString,
@@ -48,7 +48,12 @@ impl State {
     }
 
     /// Ends all connections of this and earlier incarnations of a node, in client id order.
-    pub(super) fn node_down(&mut self, scope: &mut Scope, node: NodeId, incarnation: Incarnation) {
+    pub(in crate::replica::apply) fn node_down(
+        &mut self,
+        scope: &mut Scope,
+        node: NodeId,
+        incarnation: Incarnation,
+    ) {
         let progress = self.head.nodes.get(&node);
         if !progress.is_some_and(|progress| progress.is_dead(incarnation)) {
             let clients = self.sessions.connected_to(node, incarnation);
@@ -57,7 +62,7 @@ impl State {
     }
 
     /// See `Extension::EndLost`.
-    pub(super) fn end_lost(
+    pub(in crate::replica::apply) fn end_lost(
         &mut self,
         scope: &mut Scope,
         node: NodeId,
@@ -91,7 +96,7 @@ impl State {
     }
 
     /// Disconnects a client on the server's initiative. With `remove`, also removes its session.
-    pub(super) fn kick(
+    pub(in crate::replica::apply) fn kick(
         &mut self,
         scope: &mut Scope,
         client: &ByteString,
@@ -224,7 +229,7 @@ impl State {
             && !(self.sessions.interrupted.is_empty() && self.waits.until_ms.is_empty())
     }
 
-    pub(super) fn restart_deadlines(&mut self, now_ms: u64) {
+    pub(in crate::replica::apply) fn restart_deadlines(&mut self, now_ms: u64) {
         self.restart_grace_periods(now_ms);
         self.sessions
             .restart_deadlines(now_ms, &mut self.due, &mut self.dirty);
@@ -232,7 +237,7 @@ impl State {
     }
 
     /// Ends a session that has no connection.
-    pub(super) fn remove_session(
+    pub(in crate::replica::apply) fn remove_session(
         &mut self,
         scope: &mut Scope,
         client: &ByteString,
@@ -275,7 +280,7 @@ impl State {
         }
     }
 
-    pub(super) fn remove_abandoned(
+    pub(in crate::replica::apply) fn remove_abandoned(
         &mut self,
         scope: &mut Scope,
         client: &ByteString,
@@ -289,7 +294,12 @@ impl State {
         }
     }
 
-    pub(super) fn cancel_will(&mut self, scope: &Scope, client: &ByteString, connected_at_ms: u64) {
+    pub(in crate::replica::apply) fn cancel_will(
+        &mut self,
+        scope: &Scope,
+        client: &ByteString,
+        connected_at_ms: u64,
+    ) {
         if self.sessions.get(client).is_some_and(|session| {
             scope.is_identified || session.facts.connected_at_ms == connected_at_ms
         }) {
@@ -299,7 +309,11 @@ impl State {
     }
 
     /// Publishes a delayed Will.
-    pub(super) fn publish_pending_will(&mut self, scope: &mut Scope, client: &ByteString) {
+    pub(in crate::replica::apply) fn publish_pending_will(
+        &mut self,
+        scope: &mut Scope,
+        client: &ByteString,
+    ) {
         if let Some(will) = self
             .sessions
             .take_will(client, &mut self.due, &mut self.dirty)
@@ -311,7 +325,7 @@ impl State {
     }
 
     /// Appends a Will to the outbox. Its Message Expiry Interval starts now.
-    pub(super) fn publish_will(&mut self, scope: &mut Scope, will: &WillRecord) {
+    pub(in crate::replica::apply) fn publish_will(&mut self, scope: &mut Scope, will: &WillRecord) {
         let message = Arc::new(Message {
             received_at_ms: scope.now_ms,
             ..Message::clone(&will.message)

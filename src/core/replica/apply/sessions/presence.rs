@@ -1,6 +1,6 @@
 //! Gives each change of a client's presence its version.
 
-use super::scope::Scope;
+use crate::replica::apply::scope::Scope;
 use crate::replica::presence::{Presence, Stamp, Status};
 use crate::replica::sessions::{Stored, is_internal};
 use crate::replica::state::State;
@@ -10,7 +10,7 @@ impl State {
     /// Stamps a session whose connection has begun or ended, that was restored, or that is about to
     /// be removed. `ending` is set if this change ends a connection. Returns the version. The
     /// caller marks the session's record.
-    pub(super) fn change_presence(
+    pub(in crate::replica::apply) fn change_presence(
         &mut self,
         scope: &Scope,
         client: &str,

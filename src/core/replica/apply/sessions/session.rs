@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use bytestring::ByteString;
 
-use super::scope::Scope;
 use crate::fault_injection::{InjectedFault, is_injected};
 use crate::mqtt::packet::PacketId;
 use crate::mqtt::{Message, ReasonCode, SubscriptionFilter};
+use crate::replica::apply::scope::Scope;
 use crate::replica::command::Target;
 use crate::replica::event::Outcome;
 use crate::replica::ids::ConnectionRef;
@@ -21,7 +21,7 @@ use crate::replica::state::State;
 use crate::signal::removal::RemovalReason;
 
 impl State {
-    pub(super) fn subscribe(
+    pub(in crate::replica::apply) fn subscribe(
         &mut self,
         scope: &mut Scope,
         client: &ByteString,
@@ -39,7 +39,7 @@ impl State {
     }
 
     /// Removes subscriptions, with their retained cursors and their positions in stores.
-    pub(super) fn unsubscribe(
+    pub(in crate::replica::apply) fn unsubscribe(
         &mut self,
         scope: &mut Scope,
         client: &ByteString,
@@ -65,7 +65,11 @@ impl State {
         Outcome::Unsubscribed(existed)
     }
 
-    pub(super) fn queue_retained(&mut self, scope: &mut Scope, page: &RetainedPage) -> Outcome {
+    pub(in crate::replica::apply) fn queue_retained(
+        &mut self,
+        scope: &mut Scope,
+        page: &RetainedPage,
+    ) -> Outcome {
         let client = &page.client;
         if self
             .sessions
@@ -114,7 +118,7 @@ impl State {
         Outcome::Done
     }
 
-    pub(super) fn set_window(
+    pub(in crate::replica::apply) fn set_window(
         &mut self,
         client: &ByteString,
         connection: ConnectionRef,
@@ -129,7 +133,7 @@ impl State {
         Outcome::Done
     }
 
-    pub(super) fn set_unconfirmed(
+    pub(in crate::replica::apply) fn set_unconfirmed(
         &mut self,
         client: &ByteString,
         connection: ConnectionRef,
@@ -156,7 +160,7 @@ impl State {
     /// Stores the Packet Identifier with the message that is passed on (MQTT 5 section 4.3.3,
     /// Method B). A message whose identifier is stored already is a resend and not published again
     /// [MQTT-4.3.3-10].
-    pub(super) fn receive(
+    pub(in crate::replica::apply) fn receive(
         &mut self,
         scope: &mut Scope,
         client: &ByteString,
@@ -184,7 +188,7 @@ impl State {
         Outcome::Received { duplicate: false }
     }
 
-    pub(super) fn apply_consumer(
+    pub(in crate::replica::apply) fn apply_consumer(
         &mut self,
         scope: &mut Scope,
         name: &str,

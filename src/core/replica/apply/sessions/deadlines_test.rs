@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use super::removal_test::{ended, with_worker};
 use crate::mqtt::{QoS, ReasonCode};
+use crate::replica::apply::queues::removal_test::{ended, with_worker};
 use crate::replica::command::{Command, ConnectCommand, Extension};
 use crate::replica::event::Outcome;
 use crate::replica::records::{RecordKey, encode};

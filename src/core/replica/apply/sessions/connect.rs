@@ -2,11 +2,11 @@
 
 use bytestring::ByteString;
 
-use super::identity::SessionChange;
-use super::scope::Scope;
 use crate::fault_injection;
 use crate::mqtt::ReasonCode;
 use crate::mqtt::packet::PacketId;
+use crate::replica::apply::identity::SessionChange;
+use crate::replica::apply::scope::Scope;
 use crate::replica::command::{ConnectCommand, TakeOver};
 use crate::replica::due::DueKey;
 use crate::replica::event::{ConnectOutcome, Event, Outcome};
@@ -20,7 +20,7 @@ use crate::signal::{ConnectionFacts, Initiator, LifecycleEvent};
 impl State {
     /// Attaches the connection to the client's session, creating one if none can be resumed. See
     /// `StoredSession::window` for `window`.
-    pub(super) fn connect(
+    pub(in crate::replica::apply) fn connect(
         &mut self,
         scope: &mut Scope,
         command: &ConnectCommand,

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::scope::Scope;
 use crate::fault_injection::{QueueFault, is_queue_fault};
 use crate::mqtt::{GroupId, QoS};
+use crate::replica::apply::scope::Scope;
 use crate::replica::event::QueueEvent;
 use crate::replica::outbox::OutboxEvent;
 use crate::replica::queues::{Queue, QueueStep, Slot};
@@ -38,7 +38,7 @@ pub(super) fn one_step<'a>(slots: impl Iterator<Item = &'a Slot>) -> Vec<u64> {
 
 impl State {
     /// Counts a message for each item of `messages`.
-    pub(super) fn count_removed(
+    pub(in crate::replica::apply) fn count_removed(
         &mut self,
         scope: &Scope,
         messages: impl IntoIterator<Item = QoS>,
@@ -73,7 +73,7 @@ impl State {
     }
 
     /// Forgets and counts all entries of a queue whose owner was removed.
-    pub(super) fn remove_queue(
+    pub(in crate::replica::apply) fn remove_queue(
         &mut self,
         scope: &Scope,
         owner: &QueueOwner,
@@ -125,7 +125,12 @@ impl State {
         slots
     }
 
-    pub(super) fn purge(&mut self, scope: &Scope, owner: &QueueOwner, seqs: &[u64]) {
+    pub(in crate::replica::apply) fn purge(
+        &mut self,
+        scope: &Scope,
+        owner: &QueueOwner,
+        seqs: &[u64],
+    ) {
         let Some(queue) = self.queue_of(owner) else {
             return;
         };
@@ -139,7 +144,7 @@ impl State {
     }
 
     /// Drops entries by `acknowledge`, and reports them as not readable by their receiver.
-    pub(super) fn withhold(
+    pub(in crate::replica::apply) fn withhold(
         &mut self,
         scope: &mut Scope,
         seqs: &[u64],
@@ -155,7 +160,7 @@ impl State {
     }
 
     /// The queue's reader is woken, because it may be waiting for one of these entries.
-    pub(super) fn discard_damaged(
+    pub(in crate::replica::apply) fn discard_damaged(
         &mut self,
         scope: &mut Scope,
         owner: &QueueOwner,
@@ -240,7 +245,12 @@ impl State {
     }
 
     /// Removes a shared subscription's queue. Its messages are only counted.
-    pub(super) fn remove_group(&mut self, scope: &mut Scope, id: &GroupId, next_seq: u64) {
+    pub(in crate::replica::apply) fn remove_group(
+        &mut self,
+        scope: &mut Scope,
+        id: &GroupId,
+        next_seq: u64,
+    ) {
         let Some(group) = self.groups.remove(id, next_seq, &mut self.dirty) else {
             return;
         };
@@ -259,7 +269,7 @@ impl State {
 
     /// Moves the oldest messages of a shared subscription to `$dropped`, and removes its queue once
     /// that is empty.
-    pub(super) fn end_group(
+    pub(in crate::replica::apply) fn end_group(
         &mut self,
         scope: &mut Scope,
         id: &GroupId,

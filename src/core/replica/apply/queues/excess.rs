@@ -2,9 +2,9 @@
 
 use bytestring::ByteString;
 
-use super::identity::SessionChange;
 use super::removal::one_step;
-use super::scope::Scope;
+use crate::replica::apply::identity::SessionChange;
+use crate::replica::apply::scope::Scope;
 use crate::replica::queues::{Bounds, Excess, GracePeriod, Pushed, QueueEntry, QueueStep};
 use crate::replica::records::QueueOwner;
 use crate::replica::since;
@@ -89,7 +89,11 @@ impl State {
     }
 
     /// Updates the state of a session's queue after its connect or disconnect.
-    pub(super) fn note_session_change(&mut self, client: &ByteString, change: SessionChange) {
+    pub(in crate::replica::apply) fn note_session_change(
+        &mut self,
+        client: &ByteString,
+        change: SessionChange,
+    ) {
         if self.excesses.is_empty() || !self.rules.has(since::GRACE_PERIODS) {
             return;
         }
@@ -112,7 +116,7 @@ impl State {
     }
 
     /// Begins new grace periods for the subscribers that an outage has kept away.
-    pub(super) fn restart_grace_periods(&mut self, now_ms: u64) {
+    pub(in crate::replica::apply) fn restart_grace_periods(&mut self, now_ms: u64) {
         if !self.rules.has(since::GRACE_PERIODS) {
             return;
         }
@@ -131,7 +135,7 @@ impl State {
     }
 
     /// Updates a queue's state after entries were removed without a delivery.
-    pub(super) fn recount_excess(&mut self, owner: &QueueOwner) {
+    pub(in crate::replica::apply) fn recount_excess(&mut self, owner: &QueueOwner) {
         if self.excesses.get(owner).is_some() {
             self.store_excess(owner, self.excess_of(owner));
         }
@@ -158,7 +162,7 @@ impl State {
 
     /// Drops the messages that the queue's strategy would have dropped at its limit. The subscriber
     /// may have returned since the command was proposed, so its grace period is checked here.
-    pub(super) fn drop_excess(&mut self, scope: &mut Scope, owner: &QueueOwner) {
+    pub(in crate::replica::apply) fn drop_excess(&mut self, scope: &mut Scope, owner: &QueueOwner) {
         self.recount_excess(owner);
         let Some(((queue, head), excess)) =
             self.queue_and_head(owner).zip(self.excesses.get(owner))

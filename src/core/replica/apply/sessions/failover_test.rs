@@ -123,7 +123,10 @@ fn each_drain_of_an_incarnation_is_counted_apart() {
     for _ in 0..2 {
         bench.connect(connect("c", on(1, 1, 1)));
         let code = Some(ReasonCode::ServerShuttingDown);
-        bench.run(super::removal_test::ended(Initiator::Unspecified, code));
+        bench.run(crate::replica::apply::queues::removal_test::ended(
+            Initiator::Unspecified,
+            code,
+        ));
     }
     assert_eq!(counts(&bench), [(1, 1, 0), (1, 0, 1)]);
 }

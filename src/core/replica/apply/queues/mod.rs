@@ -1,0 +1,21 @@
+//! Commands that fill, empty and remove stored queues.
+
+mod enqueue;
+mod excess;
+mod group;
+mod removal;
+
+#[cfg(test)]
+mod assigned_test;
+#[cfg(test)]
+mod excess_test;
+#[cfg(test)]
+mod grace_test;
+#[cfg(test)]
+mod held_test;
+#[cfg(test)]
+mod limits_test;
+#[cfg(test)]
+mod queue_test;
+#[cfg(test)]
+pub(super) mod removal_test;
