@@ -112,6 +112,13 @@ impl Cluster {
         self.inner.node.cluster_version()
     }
 
+    /// While the cluster version is below that of this program: the names of the members that it
+    /// waits for.
+    #[doc(hidden)]
+    pub fn unfinished_upgrade(&self) -> Option<Vec<String>> {
+        Some(self.inner.node.unfinished_upgrade()?.into_keys().collect())
+    }
+
     /// Raises the cluster version as soon as all members support it, without the time in which a
     /// node could be rolled back. Features that cannot work before then call this on every node.
     pub fn raise_version_early(&self) {

@@ -42,6 +42,7 @@ mod recent;
 mod summary;
 mod system;
 pub mod utc;
+mod version_metrics;
 
 pub use addon_counter::AddonCounter;
 pub use event_log::{EventLog, EventLogFiles};

@@ -11,6 +11,7 @@ use prometheus::{
 use super::distribution::Distribution;
 use super::histogram::{Histogram, MESSAGES, SECONDS};
 use super::native_metrics::{added, counter};
+use super::version_metrics::VersionMetrics;
 
 /// A sample of one outgoing connection to a peer.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -50,6 +51,7 @@ pub struct NodeMetrics {
     failovers: Distribution,
     quorum_margin: IntGauge,
     unreachable_voters: IntGauge,
+    version: VersionMetrics,
     shard_clock_skew: GaugeVec,
     shard_stored_bytes: IntGaugeVec,
     shard_outbox_bytes: IntGaugeVec,
@@ -202,6 +204,7 @@ impl NodeMetrics {
                     "Unreachable voters of the group with the smallest margin.",
                 )?,
             )?,
+            version: VersionMetrics::register(registry)?,
             link_up: added(
                 registry,
                 IntGaugeVec::new(
@@ -274,6 +277,17 @@ impl NodeMetrics {
     pub fn set_quorum(&self, margin: i64, unreachable_voters: i64) {
         self.quorum_margin.set(margin);
         self.unreachable_voters.set(unreachable_voters);
+    }
+
+    /// `awaited` names the members that an unfinished upgrade waits for.
+    #[doc(hidden)]
+    pub fn set_cluster_version(
+        &self,
+        version: u16,
+        members: BTreeSet<String>,
+        awaited: Option<&[String]>,
+    ) {
+        self.version.set(version, members, awaited);
     }
 
     /// Sets the queue lengths of sessions and of shared subscriptions.

@@ -64,6 +64,10 @@ impl Admin {
         self.cluster.zones()
     }
 
+    pub(crate) fn cluster_version(&self) -> u16 {
+        self.cluster.cluster_version()
+    }
+
     pub(crate) fn flushes(&self) -> BTreeMap<String, Flushes> {
         Flushes::by_member(&self.node)
     }

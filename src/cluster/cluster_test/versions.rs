@@ -69,6 +69,7 @@ async fn a_cluster_is_rolled_to_the_next_release_and_uses_it_only_then() {
         || format!("{:?}", cluster_versions(&all)),
     )
     .await;
+    assert_eq!(nodes[0].cluster.unfinished_upgrade(), None);
     nodes[0].retain("after").await;
     wait_same_state(&[&nodes[1], &nodes[2], &nodes[0]]).await;
     assert_eq!(nodes[0].retained(), 3 + 9 + 1);
@@ -127,6 +128,21 @@ async fn the_cluster_version_is_not_raised_while_an_absent_member_may_roll_back(
         cluster_versions(&nodes.iter().collect::<Vec<_>>()),
         [VERSION_MIN; 2]
     );
+    assert_eq!(
+        nodes[0].cluster.unfinished_upgrade(),
+        Some(vec![Plan::name(2)])
+    );
+    let warns_of = |member: &str| {
+        let warnings = nodes[0].cluster.warnings();
+        assert!(
+            warnings.iter().any(|it| it.contains(member)),
+            "{warnings:?}"
+        );
+    };
+    warns_of("it waits for node-2 (not connected);");
     let back = plan.start_with(2, raised(2, VERSION_MIN)).await;
     back.ready().await;
+    let is_connected = || nodes[0].cluster.is_connected_to(back.cluster.node());
+    wait_for("link", is_connected, String::new).await;
+    warns_of("it waits for node-2 (older release);");
 }

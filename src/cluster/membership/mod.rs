@@ -40,6 +40,7 @@ pub mod dead_voters;
 pub mod divergence;
 pub mod failure_detector;
 mod last_copy;
+mod lasting_warning;
 pub mod leave;
 pub mod liveness;
 pub mod majority_wait;

@@ -121,8 +121,8 @@ pub fn has_all(node: &ClusterState) -> bool {
             .any(|(id, member)| member.alive && is_missing(*id))
 }
 
-/// Warnings for operators: damaged data, dead members, too few zones, settings that differ between
-/// members, refused reloads, delayed stops, and unencrypted links.
+/// Warnings for operators: damaged data, dead members, an unfinished upgrade, too few zones,
+/// settings that differ between members, refused reloads, delayed stops, and unencrypted links.
 pub fn warnings(node: &ClusterState) -> Vec<String> {
     let own = NodeInfo::of(node);
     let of_zones = zones::warning(node);
@@ -162,6 +162,7 @@ pub fn warnings(node: &ClusterState) -> Vec<String> {
     refill::warning(node)
         .into_iter()
         .chain(dead_members(node))
+        .chain(node.upgrade_warning())
         .chain(of_zones)
         .chain(sent)
         .chain(reported)

@@ -22,7 +22,9 @@ use tokio::time::Instant;
 use crate::env::clock::sleep_aligned;
 use crate::replica::meta::MetaCommand;
 use crate::state::ClusterState;
-use crate::state::queries::{common_version, is_raising, propose_meta};
+use crate::state::queries::propose_meta;
+
+use super::lasting_warning::LastingWarning;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The interval in a new cluster, whose bootstrap node is not ready until the version is raised.
@@ -32,6 +34,7 @@ const BOOTSTRAP_POLL_INTERVAL: Duration = Duration::from_millis(20);
 pub async fn run(node: Arc<ClusterState>) {
     let mut timer = UpgradeTimer::default();
     let mut had_older_member = false;
+    let mut lasting = LastingWarning::default();
     loop {
         let current = node.cluster_version();
         if let Some(transport) = &node.transport {
@@ -44,7 +47,7 @@ pub async fn run(node: Arc<ClusterState>) {
         } else {
             node.settings.protocol.raise_after_ms
         };
-        let common = common_version(&node);
+        let common = node.common_version();
         had_older_member |= common.is_some_and(|all| all < node.settings.protocol.max);
         let due = timer.due(
             common.filter(|all| *all > current),
@@ -64,7 +67,10 @@ pub async fn run(node: Arc<ClusterState>) {
             }
             propose_meta(&node, vec![MetaCommand::Raise { level: all }]).await;
         }
-        let is_new = node.cluster_id().is_none() || is_raising(&node);
+        if let Some(warning) = lasting.due(node.upgrade_warning()) {
+            tracing::warn!("{warning}");
+        }
+        let is_new = node.cluster_id().is_none() || node.is_raising();
         sleep_aligned(if is_new {
             BOOTSTRAP_POLL_INTERVAL
         } else {

@@ -7,8 +7,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::Instant;
-
 use crate::env::clock::sleep_aligned;
 use crate::group::placement::{Candidates, Zones, critical_zone, placement};
 use crate::protocol::ids::META_GROUP;
@@ -17,13 +15,12 @@ use crate::replica::{NodeId, since};
 use crate::state::ClusterState;
 use crate::state::queries::write_meta;
 
+use super::lasting_warning::LastingWarning;
+
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// A warning is logged once it has lasted this long, so that nodes have time to join.
-const WARNING_DELAY: Duration = Duration::from_secs(10);
 
 pub async fn run(node: Arc<ClusterState>) {
-    let mut current: Option<String> = None;
-    let mut log_at: Option<Instant> = None;
+    let mut lasting = LastingWarning::default();
     loop {
         sleep_aligned(POLL_INTERVAL).await;
         if node.meta_group().view().leads && node.cluster_version() >= since::ZONES {
@@ -32,14 +29,7 @@ pub async fn run(node: Arc<ClusterState>) {
                 write_meta(&node, Payload::Zones(changes)).await;
             }
         }
-        let latest = warning(&node);
-        if latest != current {
-            current = latest;
-            log_at = Some(Instant::now() + WARNING_DELAY);
-        }
-        if let Some(warning) = &current
-            && log_at.take_if(|at| *at <= Instant::now()).is_some()
-        {
+        if let Some(warning) = lasting.due(warning(&node)) {
             tracing::warn!("{warning}");
         }
     }

@@ -10,6 +10,7 @@ pub mod peers;
 pub mod queries;
 pub mod refills;
 mod serving;
+mod version;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,7 +31,6 @@ use crate::protocol::codec::encode;
 use crate::protocol::control::Control;
 use crate::protocol::history::History;
 use crate::protocol::ids::{META_GROUP, group_name};
-use crate::protocol::version::VERSION_MIN;
 use crate::raft::{PeerNode, TypeConfig};
 use crate::replica::{Incarnation, NodeId, ShardId};
 use crate::settings::ClusterSettings;
@@ -374,11 +374,6 @@ impl ClusterState {
         Ok(())
     }
 
-    /// The newest protocol version that all members are known to support.
-    pub fn cluster_version(&self) -> u16 {
-        self.meta.cluster_version().max(VERSION_MIN)
-    }
-
     pub fn meta_group(&self) -> &Arc<Group> {
         &self.groups[usize::from(META_GROUP)]
     }
@@ -542,7 +537,7 @@ impl ClusterState {
         }
         // Wait for the new cluster's version, so that the first clients' data uses the newest
         // format.
-        if !self.was_ready.load(Ordering::Acquire) && queries::is_raising(self) {
+        if !self.was_ready.load(Ordering::Acquire) && self.is_raising() {
             return Some("the new cluster's protocol version".to_owned());
         }
         // With a wrong skew, this node's clients would see messages expire early.

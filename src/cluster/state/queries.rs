@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::time::timeout;
@@ -10,13 +9,12 @@ use tokio::time::timeout;
 use crate::group::Group;
 use crate::protocol::control::Control;
 use crate::protocol::ids::group_name;
-use crate::protocol::version::VERSION_MIN;
 use crate::raft::Payload;
 use crate::raft::type_config::Voters;
 use crate::replica::meta::MetaCommand;
 use crate::replica::{Command, NodeId, since};
 
-use super::{ClusterState, members};
+use super::ClusterState;
 
 /// How long the leader waits for its own `meta` proposal to be applied.
 const PROPOSE_TIMEOUT: Duration = Duration::from_millis(500);
@@ -117,40 +115,6 @@ pub fn names(groups: &[&Arc<Group>]) -> String {
         Some((only, [])) => format!("group {only}"),
         Some((last, others)) => format!("groups {} and {last}", others.join(", ")),
     }
-}
-
-/// Whether this node bootstrapped the cluster and is about to raise its version. Any other leader
-/// of `meta` waits the full delay, so readiness must not depend on that.
-pub fn is_raising(node: &ClusterState) -> bool {
-    node.bootstrapped.load(Ordering::Acquire)
-        && node.meta_group().view().leads
-        && common_version(node).is_some_and(|all| all > node.cluster_version())
-}
-
-/// The newest version that every member supports, if all of them are connected.
-pub fn common_version(node: &ClusterState) -> Option<u16> {
-    node.cluster_id()?;
-    let in_groups = node
-        .groups
-        .iter()
-        .flat_map(|group| group.read_metrics(members).into_keys());
-    let all: BTreeSet<NodeId> = node
-        .meta
-        .members()
-        .into_iter()
-        .map(|(id, _)| id)
-        .chain(in_groups)
-        .collect();
-    let version = |id: NodeId| match &node.transport {
-        // A member that is away may be rolling back to the previous release.
-        Some(transport) if id != node.id && !transport.connected(id) => 0,
-        Some(transport) if id != node.id => transport.version(id),
-        _ => node.settings.protocol.max,
-    };
-    all.into_iter()
-        .map(version)
-        .min()
-        .filter(|version| *version >= VERSION_MIN)
 }
 
 impl ClusterState {

@@ -84,6 +84,7 @@ pub(crate) fn call_with_details(
             zones,
             flushes,
             memory,
+            cluster_version,
         } = serde_json::from_slice(&line)
             .map_err(|error| CallError::Protocol(error.to_string()))?;
         match inner {
@@ -94,6 +95,7 @@ pub(crate) fn call_with_details(
                     zones,
                     flushes,
                     memory,
+                    cluster_version,
                 });
             }
             Line::Failed { error } => return Err(CallError::Failed(error)),

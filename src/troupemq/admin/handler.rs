@@ -29,6 +29,11 @@ pub trait Handler: Send + Sync + 'static {
     fn flushes(&self) -> BTreeMap<String, Flushes> {
         BTreeMap::new()
     }
+    /// Likewise for the cluster version.
+    #[doc(hidden)]
+    fn cluster_version(&self) -> Option<u16> {
+        None
+    }
     /// Likewise for the memory.
     #[doc(hidden)]
     fn memory(&self) -> BTreeMap<String, MemoryReport> {

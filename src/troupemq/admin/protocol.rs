@@ -94,6 +94,8 @@ pub(crate) struct WithDetails<T> {
     /// Likewise for the memory.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) memory: BTreeMap<String, MemoryReport>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) cluster_version: Option<u16>,
 }
 
 impl<T> From<T> for WithDetails<T> {
@@ -103,6 +105,7 @@ impl<T> From<T> for WithDetails<T> {
             zones: BTreeMap::new(),
             flushes: BTreeMap::new(),
             memory: BTreeMap::new(),
+            cluster_version: None,
         }
     }
 }

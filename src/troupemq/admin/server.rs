@@ -106,8 +106,13 @@ async fn answer(stream: UnixStream, handler: Arc<dyn Handler>) -> io::Result<()>
         Ok(request) => request.command,
         Err(error) => return send(&mut write, &Line::Failed { error }).await,
     };
-    let (zones, flushes, memory) = if command == Command::Status {
-        (handler.zones(), handler.flushes(), handler.memory())
+    let (zones, flushes, memory, cluster_version) = if command == Command::Status {
+        (
+            handler.zones(),
+            handler.flushes(),
+            handler.memory(),
+            handler.cluster_version(),
+        )
     } else {
         Default::default()
     };
@@ -132,6 +137,7 @@ async fn answer(stream: UnixStream, handler: Arc<dyn Handler>) -> io::Result<()>
             zones,
             flushes,
             memory,
+            cluster_version,
         },
     )
     .await

@@ -169,6 +169,10 @@ impl Handler for NodeAdmin {
         MemoryReport::by_member(&self.node)
     }
 
+    fn cluster_version(&self) -> Option<u16> {
+        Some(self.cluster.cluster_version())
+    }
+
     fn api(&self) -> Option<&LocalApi> {
         self.api.get()
     }

@@ -125,6 +125,11 @@ impl Sampler {
             .quorum()
             .map_or((-1, 0), |quorum| (quorum.margin, quorum.unreachable.len()));
         metrics.vitals.set_quorum(margin, gauge(unreachable));
+        metrics.vitals.set_cluster_version(
+            cluster.cluster_version(),
+            status.members.into_iter().map(|member| member.1).collect(),
+            cluster.unfinished_upgrade().as_deref(),
+        );
     }
 }
 

@@ -186,10 +186,12 @@ pub(super) fn run_with_details(
             zones,
             flushes,
             memory,
+            cluster_version,
         }) => {
             let status = ClusterWithZones::new(*report, zones)
                 .with_flushes(flushes)
-                .with_memory(memory);
+                .with_memory(memory)
+                .with_cluster_version(cluster_version);
             let text = if json {
                 serde_json::to_string_pretty(&status).unwrap_or_default()
             } else {
@@ -269,6 +271,9 @@ fn write_summary(out: &mut String, status: &ClusterWithZones) {
         "node     {} (TroupeMQ {})\ncluster  {id}",
         report.node, report.version
     );
+    if let Some(version) = status.cluster_version {
+        _ = writeln!(out, "version  cluster version {version}");
+    }
     match &report.waiting_for {
         _ if report.ready => out.push_str("ready    yes\n"),
         Some(waiting) => {
@@ -569,7 +574,7 @@ mod tests {
             warnings: vec!["settings differ".to_owned()],
             ..StatusReport::default()
         };
-        let plain = ClusterWithZones::new(report, [].into());
+        let plain = ClusterWithZones::new(report, [].into()).with_cluster_version(Some(9));
         let flushes = r#"{"node1": {"milliseconds": 4.21, "utilization": 9, "saturated": false}}"#;
         let mut detailed = plain
             .clone()
@@ -589,6 +594,7 @@ mod tests {
         let text = table(&plain);
         for line in [
             "cluster  none yet",
+            "version  cluster version 9",
             "ready    no, for 61 s: waiting for a leader of group 0",
             "quorum   1 of 2 voters reachable, margin -1",
             "warning  a cluster of two nodes tolerates no failure; add a third node",

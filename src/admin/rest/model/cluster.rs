@@ -164,6 +164,9 @@ pub struct ClusterWithZones {
     /// By the member's name. It lacks members that are unreachable or run an older release.
     #[serde(default)]
     pub memory: BTreeMap<String, MemoryReport>,
+    /// The version of the data formats and features that the cluster uses.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cluster_version: Option<u16>,
 }
 
 impl ClusterWithZones {
@@ -173,6 +176,7 @@ impl ClusterWithZones {
             zones,
             flushes: BTreeMap::new(),
             memory: BTreeMap::new(),
+            cluster_version: None,
         }
     }
 
@@ -184,6 +188,14 @@ impl ClusterWithZones {
     #[must_use]
     pub fn with_memory(self, memory: BTreeMap<String, MemoryReport>) -> Self {
         Self { memory, ..self }
+    }
+
+    #[must_use]
+    pub fn with_cluster_version(self, cluster_version: Option<u16>) -> Self {
+        Self {
+            cluster_version,
+            ..self
+        }
     }
 }
 

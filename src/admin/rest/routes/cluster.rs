@@ -94,7 +94,8 @@ async fn get_cluster(admin: Data<Admin>, query: Params<NodeQuery>) -> Answer<Clu
     Ok(Json(
         ClusterWithZones::new(admin.status_of(query.node.as_deref()).await?, admin.zones())
             .with_flushes(admin.flushes())
-            .with_memory(MemoryReport::by_member(admin.node())),
+            .with_memory(MemoryReport::by_member(admin.node()))
+            .with_cluster_version(Some(admin.cluster_version())),
     ))
 }
 

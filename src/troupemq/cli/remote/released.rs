@@ -254,6 +254,7 @@ fn call_cluster(
                 zones,
                 flushes,
                 memory,
+                cluster_version,
                 ..
             } = parse(&report)?;
             return Ok(WithDetails {
@@ -261,6 +262,7 @@ fn call_cluster(
                 zones,
                 flushes,
                 memory,
+                cluster_version,
             });
         }
         admin::Command::Drain => ("drain", Vec::new()),

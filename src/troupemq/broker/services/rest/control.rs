@@ -102,7 +102,8 @@ impl NodeControl for Control {
         let status = serde_json::to_string_pretty(
             &ClusterWithZones::new(self.status(), self.admin.zones())
                 .with_flushes(self.admin.flushes())
-                .with_memory(self.admin.memory()),
+                .with_memory(self.admin.memory())
+                .with_cluster_version(self.admin.cluster_version()),
         )
         .unwrap_or_default();
         let warnings: Vec<String> = self

@@ -1,0 +1,90 @@
+//! The cluster version, and what a higher one waits for. `membership::versions` raises it.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+
+use crate::replica::{NodeId, since};
+
+use super::{ClusterState, members};
+
+impl ClusterState {
+    /// The newest protocol version that all members are known to support.
+    pub fn cluster_version(&self) -> u16 {
+        self.meta.cluster_version().max(since::BASELINE)
+    }
+
+    /// Whether this node bootstrapped the cluster and is about to raise its version. Readiness must
+    /// not depend on any other leader of `meta`, which may wait the full delay.
+    pub(crate) fn is_raising(&self) -> bool {
+        self.bootstrapped.load(Ordering::Acquire)
+            && self.meta_group().view().leads
+            && self
+                .common_version()
+                .is_some_and(|all| all > self.cluster_version())
+    }
+
+    /// The newest version that every member supports, if all of them are connected.
+    pub(crate) fn common_version(&self) -> Option<u16> {
+        self.cluster_id()?;
+        self.member_versions().into_values().min().flatten()
+    }
+
+    /// The version of each member of any group. `None` for a member that is away, because it may be
+    /// rolling back to the previous release.
+    fn member_versions(&self) -> BTreeMap<NodeId, Option<u16>> {
+        let in_groups = self
+            .groups
+            .iter()
+            .flat_map(|group| group.read_metrics(members).into_keys());
+        let version = |id: NodeId| match &self.transport {
+            Some(transport) if id != self.id => {
+                transport.connected(id).then(|| transport.version(id))
+            }
+            _ => Some(self.settings.protocol.max),
+        };
+        let in_meta = self.meta.members().into_iter().map(|(id, _)| id);
+        in_meta
+            .chain(in_groups)
+            .map(|id| (id, version(id)))
+            .collect()
+    }
+
+    /// While the stored cluster version is below that of this program: the names of the members
+    /// that it waits for, each with whether it is connected.
+    pub(crate) fn unfinished_upgrade(&self) -> Option<BTreeMap<String, bool>> {
+        let own = self.settings.protocol.max;
+        (1..own).contains(&self.meta.cluster_version()).then(|| {
+            self.member_versions()
+                .into_iter()
+                .filter(|(_, version)| *version < Some(own))
+                .map(|(id, version)| (self.name_of(id), version.is_some()))
+                .collect()
+        })
+    }
+
+    /// A warning for operators about an unfinished upgrade.
+    pub(crate) fn upgrade_warning(&self) -> Option<String> {
+        let awaited = self.unfinished_upgrade()?;
+        let describe = |(name, is_connected): (String, bool)| {
+            if is_connected {
+                format!("{name} (older release)")
+            } else {
+                format!("{name} (not connected)")
+            }
+        };
+        let awaited: Vec<String> = awaited.into_iter().map(describe).collect();
+        let next = if awaited.is_empty() {
+            "all members are upgraded, so it ends within a minute".to_owned()
+        } else {
+            format!(
+                "it waits for {}; upgrade and start each, or run `troupemq cluster forget NODE` for one that will not return",
+                awaited.join(", ")
+            )
+        };
+        Some(format!(
+            "the upgrade from cluster version {} to {} is unfinished: {next}",
+            self.cluster_version(),
+            self.settings.protocol.max
+        ))
+    }
+}
