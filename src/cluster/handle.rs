@@ -112,6 +112,12 @@ impl Cluster {
         self.inner.node.cluster_version()
     }
 
+    /// Whether this process started on data from before the previous release's cluster version.
+    #[doc(hidden)]
+    pub fn has_opened_old_data(&self) -> bool {
+        self.inner.node.has_opened_old_data
+    }
+
     /// While the cluster version is below that of this program: the names of the members that it
     /// waits for.
     #[doc(hidden)]

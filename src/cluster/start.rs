@@ -36,7 +36,7 @@ use crate::raft::PeerNode;
 use crate::raft::rounds::Rounds;
 use crate::raft::rpc::{Request, Response};
 use crate::raft::state_machine::{AppliedMarker, Machine};
-use crate::replica::{Incarnation, NodeId, ShardId};
+use crate::replica::{Incarnation, NodeId, ShardId, since};
 use crate::settings::ClusterSettings;
 use crate::shard::Shard;
 use crate::shard::disk::Disk;
@@ -80,11 +80,12 @@ impl ClusterState {
     }
 
     async fn load_and_start(
-        settings: ClusterSettings,
+        mut settings: ClusterSettings,
         policy: MembershipPolicy,
         storage: Arc<Storage>,
         hooks: Arc<dyn Hooks>,
     ) -> Result<Arc<Self>, ClusterError> {
+        settings.protocol.max = settings.protocol.max.max(VERSION_MIN);
         let identity = storage.identity();
         let id = node_id(&settings.node_name);
         let listener = listen(&settings).await?;
@@ -120,7 +121,7 @@ impl ClusterState {
         let meta = Meta::load(meta_store.as_ref())?;
         if let Some(transport) = &transport {
             transport.set_versions(
-                meta.cluster_version().max(VERSION_MIN),
+                meta.cluster_version().max(since::BASELINE),
                 settings.protocol.max,
             );
         }
@@ -232,6 +233,11 @@ impl ClusterState {
                 proposer.clone(),
                 self.transport.clone(),
             );
+            let node = Arc::clone(self);
+            let run = async move {
+                node.supported_version().await;
+                run.await;
+            };
             self.spawn(run.instrument(group_span(group.index)));
         }
         self.spawn(handle_controls(Arc::clone(self), controls));

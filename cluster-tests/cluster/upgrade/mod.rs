@@ -3,6 +3,7 @@
 //! Each folder of `fixtures/` was written through `make_the_fixture` by the commit that its README
 //! names. Fixtures are never regenerated.
 
+mod dead_member;
 mod upgrade_records;
 mod upgrade_services;
 

@@ -3,7 +3,7 @@
 use crate::mqtt::packet::SubscriptionOptions;
 use crate::mqtt::{QoS, SubscriptionFilter};
 use crate::replica::command::SubscriptionRecord;
-use crate::replica::{Command, ConnectionRef, Extension, ShardId, State, since};
+use crate::replica::{Command, ConnectionRef, Extension, ShardId, State};
 use crate::storage::Mode;
 
 use super::kit::{Plan, connect_command, wait_for};
@@ -15,12 +15,6 @@ async fn a_wait_in_an_idle_shard_restarts_with_the_node_and_not_at_its_deadline(
     let plan = Plan::new(1, Mode::File);
     let node = plan.start(0).await;
     node.ready().await;
-    wait_for(
-        "cluster version",
-        || node.cluster.cluster_version() >= since::EXTENSIONS,
-        String::new,
-    )
-    .await;
     let connection = ConnectionRef {
         node: node.cluster.node(),
         incarnation: node.cluster.incarnation(),

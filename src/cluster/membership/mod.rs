@@ -147,7 +147,7 @@ pub async fn keep_member(node: Arc<ClusterState>) {
 }
 
 fn may_register(node: &ClusterState) -> bool {
-    node.data_check.is_over() && node.replicas_are_current()
+    node.has_supported_version() && node.data_check.is_over() && node.replicas_are_current()
 }
 
 async fn wait_for_replicas(node: &ClusterState) {

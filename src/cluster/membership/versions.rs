@@ -8,8 +8,9 @@
 //!   refuses nodes that do not support it.
 //! * The leader of `meta` raises the cluster version once all members have been connected with a
 //!   higher version for a while. Until then a node can still be rolled back. Every node runs that
-//!   timer, so a leader change does not restart it. The node that bootstraps a cluster raises the
-//!   version at once, and so does a node with a configured feature that needs it.
+//!   timer, so a leader change does not restart it. A new cluster raises the version at once.
+//! * Clients are served only from `VERSION_MIN` on. A lower version is raised to that as soon as a
+//!   majority runs this program, so that old data also opens with a dead member.
 //! * Released encodings never change. A new kind is a new variant at the end, with its version in
 //!   `since`. Fields are never added.
 
@@ -20,6 +21,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::env::clock::sleep_aligned;
+use crate::protocol::version::{VERSION_MIN, is_supported};
 use crate::replica::meta::MetaCommand;
 use crate::state::ClusterState;
 use crate::state::queries::propose_meta;
@@ -27,21 +29,22 @@ use crate::state::queries::propose_meta;
 use super::lasting_warning::LastingWarning;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// The interval in a new cluster, whose bootstrap node is not ready until the version is raised.
-const BOOTSTRAP_POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// The interval while the node is not ready until the version is raised.
+const START_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Raises the cluster version when it is due, and keeps the transport's minimum version at it.
 pub async fn run(node: Arc<ClusterState>) {
     let mut timer = UpgradeTimer::default();
     let mut had_older_member = false;
+    let mut logged = None;
     let mut lasting = LastingWarning::default();
     loop {
         let current = node.cluster_version();
         if let Some(transport) = &node.transport {
             transport.set_versions(current, node.settings.protocol.max);
         }
-        let at_once =
-            node.bootstrapped.load(Ordering::Acquire) || node.raises_early.load(Ordering::Acquire);
+        let is_new = node.is_initial_member.load(Ordering::Relaxed);
+        let at_once = is_new || node.raises_early.load(Ordering::Acquire);
         let wait = if at_once {
             0
         } else {
@@ -54,29 +57,43 @@ pub async fn run(node: Arc<ClusterState>) {
             Instant::now(),
             Duration::from_millis(wait),
         );
-        if let Some(all) = due.filter(|_| node.meta_group().view().leads) {
-            // Every cluster starts at the lowest version, so its first raise is not an upgrade.
-            if node.is_initial_member.load(Ordering::Relaxed) && !had_older_member {
-                tracing::debug!(version = all, "setting the version of the new cluster");
-            } else {
-                tracing::info!(
-                    from = current,
-                    to = all,
-                    "all members support a newer protocol; raising the cluster version"
-                );
+        let level = due
+            .filter(|_| node.meta_group().view().leads)
+            .or_else(|| is_minimum_due(&node, common).then_some(VERSION_MIN));
+        if let Some(level) = level {
+            // Every cluster starts without a version, so its first raise is not an upgrade.
+            if is_new && !had_older_member {
+                tracing::debug!(version = level, "setting the version of the new cluster");
+            } else if logged.replace(level) != Some(level) {
+                tracing::info!(from = current, to = level, "raising the cluster version");
             }
-            propose_meta(&node, vec![MetaCommand::Raise { level: all }]).await;
+            propose_meta(&node, vec![MetaCommand::Raise { level }]).await;
         }
         if let Some(warning) = lasting.due(node.upgrade_warning()) {
             tracing::warn!("{warning}");
         }
-        let is_new = node.cluster_id().is_none() || node.is_raising();
-        sleep_aligned(if is_new {
-            BOOTSTRAP_POLL_INTERVAL
+        sleep_aligned(if !node.has_supported_version() || node.is_raising() {
+            START_POLL_INTERVAL
         } else {
             POLL_INTERVAL
         })
         .await;
+    }
+}
+
+/// Whether this node should raise an unsupported cluster version to the minimum now.
+///
+/// A member of the previous release may be connected to a node that is older still, and would pass
+/// it entries that it cannot read. So with such a member, all members must be connected. That
+/// member may lead, so this node asks for the raise even as a follower.
+fn is_minimum_due(node: &ClusterState, common: Option<u16>) -> bool {
+    let view = node.meta_group().view();
+    if node.has_supported_version() || node.cluster_id().is_none() || !view.caught_up {
+        false
+    } else if node.has_older_member() {
+        common.is_some_and(is_supported)
+    } else {
+        view.leads
     }
 }
 

@@ -5,7 +5,7 @@ use crate::cluster_test::kit::{Plan, Recorder, TestNode, wait_for};
 use crate::group::placement::tests::candidates;
 use crate::protocol::codec::encode;
 use crate::storage::Mode;
-use crate::{Cluster, ClusterSettings, Protocol, node_id};
+use crate::{Cluster, node_id};
 
 #[test]
 fn the_warning_names_a_zone_that_the_cluster_cannot_lose() {
@@ -50,19 +50,11 @@ fn the_encodings_of_zones_are_pinned() {
     );
 }
 
-/// Starts a node in a zone. It supports the protocol up to version `max`.
-async fn start(plan: &Plan, node: usize, zone: Option<&str>, max: u16) -> TestNode {
-    let settings = ClusterSettings {
-        protocol: Protocol {
-            max,
-            raise_after_ms: 300,
-        },
-        ..plan.settings(node)
-    };
+async fn start(plan: &Plan, node: usize, zone: Option<&str>) -> TestNode {
     let storage = Arc::new(plan.open(node).await.unwrap());
     let hooks = Arc::new(Recorder::default());
     let cluster = Cluster::start_in_zone(
-        settings,
+        plan.settings(node),
         zone.map(str::to_owned),
         storage,
         Arc::clone(&hooks) as _,
@@ -95,42 +87,20 @@ async fn wait_voters_in(node: &TestNode, expected: &str) {
 
 async fn restart(plan: &Plan, nodes: &mut Vec<TestNode>, node: usize, zone: Option<&str>) {
     nodes.remove(node).cluster.shutdown().await;
-    nodes.insert(node, start(plan, node, zone, since::ZONES).await);
+    nodes.insert(node, start(plan, node, zone).await);
     nodes[node].ready().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn zones_take_effect_after_an_upgrade_and_follow_changes_of_the_members() {
+async fn zones_follow_changes_of_the_members() {
     let plan = Plan::new(6, Mode::File);
     let mut nodes = Vec::new();
     for (node, zone) in ["a", "a", "a", "b", "b"].into_iter().enumerate() {
-        nodes.push(
-            start(
-                &plan,
-                node,
-                Some(zone),
-                if node == 4 {
-                    since::ZONES - 1
-                } else {
-                    since::ZONES
-                },
-            )
-            .await,
-        );
+        nodes.push(start(&plan, node, Some(zone)).await);
     }
-    wait_voters_in(&nodes[0], "-----").await;
-    nodes.push(start(&plan, 5, Some("c"), since::ZONES).await);
+    wait_voters_in(&nodes[0], "aaabb").await;
+    nodes.push(start(&plan, 5, Some("c")).await);
     nodes[5].ready().await;
-    let warnings = nodes[5].cluster.warnings();
-    assert!(
-        warnings
-            .iter()
-            .any(|warning| warning.starts_with("zones have no effect until")),
-        "{warnings:?}"
-    );
-    wait_voters_in(&nodes[5], "-----").await;
-
-    restart(&plan, &mut nodes, 4, Some("b")).await;
     wait_voters_in(&nodes[0], "aabbc").await;
 
     // The zone of a stopped member is read from the stored state.

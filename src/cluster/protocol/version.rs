@@ -1,10 +1,15 @@
 //! The node protocol versions that this program supports.
 
-use crate::replica::since;
-
-/// The range of supported protocol versions. `since` lists the features of each.
-pub const VERSION_MIN: u16 = since::BASELINE;
+/// The version of the previous release, and that of this one. `since` lists the features of each.
+/// At a release, raise the minimum and delete the checks that it makes true.
+pub const VERSION_MIN: u16 = 9;
 pub const VERSION_MAX: u16 = 10;
+
+/// Whether this program works at a protocol version or a cluster version. Data of an older cluster
+/// version is only read and converted.
+pub fn is_supported(version: u16) -> bool {
+    version >= VERSION_MIN
+}
 
 /// How long all members must run the new release before the cluster version is raised.
 const RAISE_AFTER_MS: u64 = 60_000;
@@ -12,7 +17,7 @@ const RAISE_AFTER_MS: u64 = 60_000;
 /// The protocol settings of this node. Only tests of mixed releases change the defaults.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Protocol {
-    /// The newest supported version.
+    /// The newest supported version. A value below that of the previous release counts as that.
     pub max: u16,
     pub raise_after_ms: u64,
 }

@@ -31,6 +31,7 @@ use crate::protocol::codec::encode;
 use crate::protocol::control::Control;
 use crate::protocol::history::History;
 use crate::protocol::ids::{META_GROUP, group_name};
+use crate::protocol::version::is_supported;
 use crate::raft::{PeerNode, TypeConfig};
 use crate::replica::{Incarnation, NodeId, ShardId};
 use crate::settings::ClusterSettings;
@@ -68,7 +69,9 @@ pub struct ClusterState {
     pub bootstrapped: AtomicBool,
     /// The cluster was created with this process's bootstrap vote.
     pub(crate) is_initial_member: AtomicBool,
-    /// A configured feature waits for a higher cluster version.
+    /// The data had an unsupported cluster version when this process started.
+    pub(crate) has_opened_old_data: bool,
+    /// See `Cluster::raise_version_early`.
     pub(crate) raises_early: AtomicBool,
     cluster_id: watch::Sender<Option<String>>,
     /// Notified when a link to a peer breaks.
@@ -147,6 +150,8 @@ impl ClusterState {
             data_check,
         } = parts;
         let peer_data = Mutex::new(storage.peer_data().into_iter().collect());
+        let has_opened_old_data =
+            identity.cluster_id.is_some() && !is_supported(meta.cluster_version());
         Self {
             id,
             settings,
@@ -162,6 +167,7 @@ impl ClusterState {
             visibility,
             bootstrapped: AtomicBool::new(false),
             is_initial_member: AtomicBool::new(false),
+            has_opened_old_data,
             raises_early: AtomicBool::new(false),
             cluster_id: watch::Sender::new(identity.cluster_id),
             link_notify: Notify::new(),
@@ -532,13 +538,13 @@ impl ClusterState {
                 );
             }
         }
+        if !self.has_been_ready()
+            && let Some(obstacle) = self.version_obstacle()
+        {
+            return Some(obstacle);
+        }
         if !self.is_established() {
             return Some("the cluster to register this node".to_owned());
-        }
-        // Wait for the new cluster's version, so that the first clients' data uses the newest
-        // format.
-        if !self.was_ready.load(Ordering::Acquire) && self.is_raising() {
-            return Some("the new cluster's protocol version".to_owned());
         }
         // With a wrong skew, this node's clients would see messages expire early.
         let is_known = |shard: &Arc<Shard>| shard.clock.is_measured() || shard.leads();

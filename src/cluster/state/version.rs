@@ -1,9 +1,12 @@
 //! The cluster version, and what a higher one waits for. `membership::versions` raises it.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use crate::protocol::version::{VERSION_MIN, is_supported};
 use crate::replica::{NodeId, since};
+use crate::shard::Shard;
 
 use super::{ClusterState, members};
 
@@ -11,6 +14,47 @@ impl ClusterState {
     /// The newest protocol version that all members are known to support.
     pub fn cluster_version(&self) -> u16 {
         self.meta.cluster_version().max(since::BASELINE)
+    }
+
+    /// Until this is true, the node runs Raft, but it neither registers nor sends a command to a
+    /// shard. So no other code has to know older versions.
+    pub(crate) fn has_supported_version(&self) -> bool {
+        is_supported(self.meta.cluster_version())
+    }
+
+    /// Resolves when `has_supported_version` is true.
+    pub(crate) async fn supported_version(&self) {
+        let mut changes = self.meta.watch();
+        while !self.has_supported_version() {
+            let changed = changes.changed().await;
+            debug_assert!(changed.is_ok(), "`meta` holds the sender");
+        }
+    }
+
+    /// What keeps a starting node from serving at a supported version.
+    pub(super) fn version_obstacle(&self) -> Option<String> {
+        if !self.has_supported_version() {
+            let warning = self.upgrade_warning().filter(|_| self.has_older_member());
+            let reason = warning.map_or_else(String::new, |it| format!(", because {it}"));
+            return Some(format!("cluster version {VERSION_MIN}{reason}"));
+        }
+        // The first clients of a new cluster get the newest features.
+        if self.is_raising() {
+            return Some("the new cluster's protocol version".to_owned());
+        }
+        let has_rules = |shard: &Arc<Shard>| is_supported(shard.state.read().configured().0);
+        (self.hooks.grace_period_s().is_some() && !self.shards.iter().all(has_rules))
+            .then(|| "the shards to take the rules of the cluster version".to_owned())
+    }
+
+    /// Whether a member ran an older release when it was last connected.
+    pub(crate) fn has_older_member(&self) -> bool {
+        let older = 1..self.settings.protocol.max;
+        self.transport.as_ref().is_some_and(|transport| {
+            self.member_versions()
+                .into_keys()
+                .any(|id| older.contains(&transport.version(id)))
+        })
     }
 
     /// Whether this node bootstrapped the cluster and is about to raise its version. Readiness must

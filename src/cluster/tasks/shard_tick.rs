@@ -92,7 +92,9 @@ async fn tick(node: Arc<ClusterState>) {
         }
         node.unconsumed.store(unconsumed(&node), Ordering::Relaxed);
         let can_make_room = reclaim.is_possible(&node);
-        for ((shard, in_flight), outage) in node.shards.iter().zip(&in_flight).zip(&outages) {
+        let has_version = node.has_supported_version();
+        let shards = node.shards.iter().filter(|_| has_version);
+        for ((shard, in_flight), outage) in shards.zip(&in_flight).zip(&outages) {
             set_limits(&node, shard, in_flight);
             configure(&node, shard, in_flight);
             set_member_wait(&node, shard, in_flight);

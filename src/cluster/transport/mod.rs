@@ -171,7 +171,7 @@ impl Transport {
             shards,
             incarnation: AtomicU64::new(incarnation),
             versions: Mutex::new(Versions {
-                min: VERSION_MIN,
+                min: since::BASELINE,
                 max: VERSION_MAX,
             }),
             peers_cluster_version: AtomicU16::new(0),

@@ -17,17 +17,9 @@ fn move_to(world: &mut World, id: &str, node: usize) {
     run_until(world, |world| world.clients[client].is_online());
 }
 
-/// The protocol of a release that has neither `Outbound::Sessions` nor `Control::ShardTimes`.
-fn protocol_6() -> Protocol {
-    Protocol {
-        max: 6,
-        ..Protocol::default()
-    }
-}
-
 /// A client gets a message with QoS 0, and moves to a node whose copy is still on its way.
-fn move_ahead_of_a_message(protocol: Protocol) -> World {
-    let mut world = idle(1, protocol, |world| leader(world, 0));
+fn move_ahead_of_a_message() -> World {
+    let mut world = idle(1, Protocol::default(), |world| leader(world, 0));
     let origin = leader(&world, 0);
     let [target, _] = others(origin);
     // This subscriber makes the origin forward the message.
@@ -47,15 +39,7 @@ fn move_ahead_of_a_message(protocol: Protocol) -> World {
 
 #[test]
 fn a_client_that_moved_does_not_get_a_late_copy_of_a_qos_0_message() {
-    let failure = move_ahead_of_a_message(protocol_6()).oracle.failure.take();
-    assert!(
-        failure
-            .as_ref()
-            .is_some_and(|failure| failure.contains("(QoS 0) was delivered twice")),
-        "{failure:?}"
-    );
-
-    let mut world = move_ahead_of_a_message(Protocol::default());
+    let mut world = move_ahead_of_a_message();
     run_for(&mut world, 500);
     let later = publish(&mut world, QoS::AtMostOnce, None);
     run_until(&mut world, |world| {
@@ -135,8 +119,8 @@ fn an_expired_message_that_a_lost_node_never_sent_does_not_arrive() {
 
 /// Whether a queued message expires when the leader of its shard restarts with a clock that is
 /// ahead. `None` if another node is elected, so that the restarted one follows first.
-fn expires_in_a_restart(seed: u64, protocol: Protocol) -> Option<bool> {
-    let mut world = idle(seed, protocol, |world| leader(world, 0));
+fn expires_in_a_restart(seed: u64) -> Option<bool> {
+    let mut world = idle(seed, Protocol::default(), |world| leader(world, 0));
     let sleeper = client(&world, "sleeper-1");
     world.clients[sleeper].leave(Ending::Disconnect, world.now_ms, &mut world.oracle);
     world.clients[sleeper].next_connect_ms = u64::MAX;
@@ -168,9 +152,5 @@ fn expires_in_a_restart(seed: u64, protocol: Protocol) -> Option<bool> {
 
 #[test]
 fn a_restarted_leader_takes_the_time_from_its_peers() {
-    let expires = |protocol| (1..6).find_map(|seed| expires_in_a_restart(seed, protocol));
-    assert_eq!(
-        [expires(protocol_6()), expires(Protocol::default())],
-        [Some(true), Some(false)]
-    );
+    assert_eq!((1..6).find_map(expires_in_a_restart), Some(false));
 }

@@ -149,29 +149,18 @@ fn a_silent_shard_leader_delays_connack_and_puback_by_about_a_second() {
 }
 
 #[test]
-fn leaders_of_meta_and_of_older_releases_keep_their_whole_raft_lease() {
-    for (group, protocol) in [
-        (0, Protocol::default()),
-        (
-            1,
-            Protocol {
-                max: 4,
-                ..Protocol::default()
-            },
-        ),
-    ] {
-        let mut world = balanced(1, protocol);
-        let silent = leader(&world, group);
-        let began_ms = world.now_ms;
-        isolate(&mut world, silent);
-        run_until(&mut world, |world| {
-            others(silent)
-                .iter()
-                .any(|node| world.nodes[*node].led_groups().contains(&group))
-        });
-        let gap_ms = world.now_ms - began_ms;
-        assert!((1_100..=1_400).contains(&gap_ms), "group {group}: {gap_ms}");
-    }
+fn the_leader_of_meta_keeps_its_whole_raft_lease() {
+    let mut world = balanced(1, Protocol::default());
+    let silent = leader(&world, 0);
+    let began_ms = world.now_ms;
+    isolate(&mut world, silent);
+    run_until(&mut world, |world| {
+        others(silent)
+            .iter()
+            .any(|node| world.nodes[*node].led_groups().contains(&0))
+    });
+    let gap_ms = world.now_ms - began_ms;
+    assert!((1_100..=1_400).contains(&gap_ms), "{gap_ms}");
 }
 
 #[test]

@@ -46,13 +46,6 @@ fn elects_with_an_older_disk(world: &mut World) -> bool {
 
 #[test]
 fn a_node_with_an_older_disk_votes_only_after_it_has_caught_up() {
-    assert!(elects_with_an_older_disk(&mut balanced(
-        1,
-        Protocol {
-            max: 7,
-            ..Protocol::default()
-        }
-    )));
     let mut world = balanced(1, Protocol::default());
     assert!(!elects_with_an_older_disk(&mut world));
     start(&mut world, 0);

@@ -24,6 +24,7 @@ pub(super) async fn run(node: &ClusterState, shard: &Shard) {
     let Some(group) = node.group_of(shard.id) else {
         return;
     };
+    node.supported_version().await;
     let mut views = group.watch();
     let mut measure_at = Instant::now();
     let mut measured_ms = 0;
