@@ -20,8 +20,8 @@ DATA ?= data
 CLUSTER_DATA ?= data-cluster
 TARGET ?= $(basename $(notdir $(wildcard fuzz/fuzz_targets/*.rs)))
 TIME ?= 60
-# The released commits, for `make test-upgrade`.
-RELEASES ?= 5cd2421 f9ac5ac6 94c5fd8c c9333376 7343710e
+# For `make test-upgrade`: the commits of a release that is too old for a rolling upgrade, and of the previous release.
+RELEASES ?= c9333376 7343710e
 # The crate whose unit tests `make check` runs: a folder of src/. `root` also means src/troupemq.
 CRATE ?= server
 # For `cargo test`. Tests mostly wait, so three at a time keep two processors busy.

@@ -7,13 +7,11 @@ use troupemq_mqtt::QoS::AtLeastOnce;
 
 use super::{Backend, LONG_TIMEOUT, end_session, user, wait_until_offline, watcher};
 use crate::admin::rest::api::{self, Api};
-use crate::cluster::upgrade::{VERSION_RAISED, old_program};
 use crate::harness::client::{Client, Options, publish};
 use crate::harness::config::Config;
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 use crate::harness::trio::Trio;
-use crate::harness::wait;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_service_is_asked_once_more_and_its_outage_loses_no_will() {
@@ -214,39 +212,6 @@ async fn a_ban_ends_the_wills_of_anonymous_clients_while_it_lasts() {
     }
     assert_eq!(watcher.text().await, "unbanned");
     watcher.nothing().await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the program of release 0.3.0 in TROUPEMQ_OLD_BIN"]
-async fn the_will_of_a_client_that_connected_during_an_upgrade_is_checked() {
-    let backend = Backend::start().await;
-    let mut trio = Trio::new(Weight::Cluster, |config| {
-        config.more = backend.sections("", "")
-    });
-    trio.nodes[2].program = Some(old_program());
-    trio.start_all();
-    trio.wait_ready();
-    let mut clients = Vec::new();
-    for number in 0..60 {
-        let options = user(&number.to_string()).will("allow/will", "m", 0);
-        clients.push(Client::connect(trio.mqtt(0), &options).await);
-    }
-    trio.nodes[2].kill();
-    trio.nodes[2].program = None;
-    trio.nodes[2].start();
-    backend.deny(&["allow/will"]);
-    wait::until_async("a Will is discarded", VERSION_RAISED, async || {
-        clients
-            .pop()
-            .expect("a Will is checked within a minute")
-            .reset();
-        tokio::time::sleep(std::time::Duration::from_secs(1)).await;
-        trio.nodes
-            .iter()
-            .any(|node| node.stderr().contains("discarded a Will"))
-            .then_some(())
-    })
-    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -18,7 +18,6 @@ use std::time::{Duration, Instant};
 use troupemq_mqtt::packet::{Publish, PublishAck};
 use troupemq_mqtt::{Packet, QoS, ReasonCode};
 
-use crate::access::http_auth::code;
 use crate::admin::rest::api::Api;
 use crate::harness::client::{Client, Options, publish};
 use crate::harness::config::Config;
@@ -38,7 +37,7 @@ const QUEUED: usize = 20;
 const WORK: usize = 10;
 const TOOL: Duration = Duration::from_secs(60);
 /// The cluster version rises one minute after the last node was upgraded.
-pub const VERSION_RAISED: Duration = Duration::from_secs(150);
+const VERSION_RAISED: Duration = Duration::from_secs(150);
 const VOTES_AGAIN: Duration = Duration::from_secs(60);
 const BACKUP: &str = "cluster.backup";
 
@@ -572,18 +571,10 @@ pub fn old_program() -> PathBuf {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the program of the release before in TROUPEMQ_OLD_BIN"]
-async fn a_cluster_of_the_release_before_is_rolled_under_load() {
-    roll_under_load(&mut Trio::new(Weight::Cluster, |_| {}), async |_| {}, 0).await;
-}
-
-/// For releases from node protocol 7 on.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs the program of the release before in TROUPEMQ_OLD_BIN"]
 async fn a_cluster_of_two_releases_loses_nothing_when_its_nodes_are_killed() {
     roll_under_load(&mut Trio::new(Weight::Cluster, |_| {}), async |_| {}, 6).await;
 }
 
-/// For releases from node protocol 6 on.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the program of the release before in TROUPEMQ_OLD_BIN"]
 async fn a_cluster_with_connectors_and_channels_is_rolled_under_load() {
@@ -603,36 +594,45 @@ async fn a_cluster_with_connectors_and_channels_is_rolled_under_load() {
     upgrade_services::served(&trio, &receiver).await;
 }
 
-/// For releases before node protocol 8.
 #[tokio::test]
-#[ignore = "needs the program of the release before in TROUPEMQ_OLD_BIN"]
-async fn a_cluster_admits_tenants_only_when_all_nodes_are_upgraded() {
+#[ignore = "needs the program of a release before the previous one in TROUPEMQ_OLD_BIN"]
+async fn a_node_among_nodes_that_are_too_old_disturbs_none_and_can_be_rolled_back() {
+    const BOTH_WAYS: &str = "upgrade release by release, or stop all nodes";
+    let restart = |node: &mut Node, program| {
+        assert!(node.stop().success());
+        node.program = program;
+        node.launch();
+    };
     let mut trio = Trio::new(Weight::Cluster, |_| {});
     trio.nodes
         .iter_mut()
         .for_each(|node| node.program = Some(old_program()));
     trio.start_all();
-    for index in 0..3 {
-        let node = &mut trio.nodes[index];
-        assert!(node.stop().success());
-        node.program = None;
-        node.config.listener_options = "<mount-point>acme/</mount-point>".to_owned();
-        node.launch();
-        trio.wait_ready_one(index);
-        if index < 2 {
-            assert!(
-                code(&trio.nodes[index], Options::v5("device"))
-                    .await
-                    .is_error()
-            );
-        }
-    }
-    let connect = async || {
-        Client::try_connect(trio.mqtt(0), &Options::v5("device"))
-            .await
-            .ok()
+    fill_first_half(&trio).await;
+    restart(&mut trio.nodes[2], None);
+    wait::until("the new node names both ways", SOON, || {
+        let status = trio.nodes[2].status()?;
+        let reason = status["waiting_for"]["what"].as_str()?;
+        reason.contains(BOTH_WAYS).then_some(())
+    });
+    let two_serve = |trio: &Trio| {
+        trio.nodes[..2]
+            .iter()
+            .all(|it| it.is_up() && alive(it) == 2)
     };
-    wait::until_async("the tenant is admitted", 3 * SOON, connect).await;
+    wait::until("two nodes serve", SOON, || two_serve(&trio).then_some(()));
+    fill_second_half(&trio).await;
+    assert!(two_serve(&trio) && !trio.nodes[2].is_up());
+    assert!(trio.nodes[2].stderr().contains(BOTH_WAYS));
+
+    restart(&mut trio.nodes[2], Some(old_program()));
+    trio.wait_ready_one(2);
+    for node in &mut trio.nodes {
+        node.kill();
+        node.program = None;
+    }
+    trio.start_all();
+    served(&trio).await;
 }
 
 /// Upgrades a cluster of a release node by node under load, which continues until the cluster

@@ -1,5 +1,6 @@
 #!/bin/sh
-# Builds each release from git history, and upgrades a cluster of it node by node under load.
+# Builds each release from git history. A cluster of the previous release is upgraded node by node under load,
+# and one of an older release must refuse that.
 #
 # Usage: upgrade.sh DIR COMMIT...
 #
@@ -43,8 +44,7 @@ build() {
 run() {
     old=$1
     shift
-    TROUPEMQ_OLD_BIN=$old "$cargo" test --workspace --test cluster-tests -- --ignored --nocapture --exact \
-        storage::queues::footprint::the_release_before_and_this_one_serve_each_others_data "$@"
+    TROUPEMQ_OLD_BIN=$old "$cargo" test --workspace --test cluster-tests -- --ignored --nocapture --exact "$@"
 }
 
 for release in "$@"; do
@@ -57,26 +57,13 @@ for release in "$@"; do
         build "$commit" "$program"
     fi
     echo "Upgrading from $release"
-    # A release with the fixture of record format 6 has node protocol 9, and so the grace period.
+    # A release with the fixture of record format 6 has node protocol 9.
     if git cat-file -e "$commit:cluster-tests/fixtures/record-6" 2>/dev/null; then
         run "$program" cluster::upgrade::a_cluster_with_connectors_and_channels_is_rolled_under_load \
             cluster::upgrade::a_cluster_of_two_releases_loses_nothing_when_its_nodes_are_killed \
+            storage::queues::footprint::the_release_before_and_this_one_serve_each_others_data \
             tools::load::fleet_failover::heavy::a_cluster_with_a_grace_period_is_upgraded_under_a_fleet
-    elif git cat-file -e "$commit:cluster-tests/fixtures/protocol-8" 2>/dev/null; then
-        run "$program" cluster::upgrade::a_cluster_with_connectors_and_channels_is_rolled_under_load \
-            cluster::upgrade::a_cluster_of_two_releases_loses_nothing_when_its_nodes_are_killed \
-            access::http_authorization::wills::the_will_of_a_client_that_connected_during_an_upgrade_is_checked \
-            tools::load::fleet_failover::heavy::a_cluster_is_upgraded_node_by_node_under_a_fleet \
-            tools::load::fleet_failover::heavy::a_release_without_a_grace_period_loses_readings
-    elif git cat-file -e "$commit:cluster-tests/fixtures/protocol-7" 2>/dev/null; then
-        run "$program" cluster::upgrade::a_cluster_with_connectors_and_channels_is_rolled_under_load \
-            cluster::upgrade::a_cluster_of_two_releases_loses_nothing_when_its_nodes_are_killed \
-            cluster::upgrade::a_cluster_admits_tenants_only_when_all_nodes_are_upgraded
-    # A release with the fixture of node protocol 6 has connectors and KubeMQ's patterns.
-    elif git cat-file -e "$commit:cluster-tests/fixtures/protocol-6" 2>/dev/null; then
-        run "$program" cluster::upgrade::a_cluster_with_connectors_and_channels_is_rolled_under_load
     else
-        run "$program" cluster::upgrade::a_cluster_of_the_release_before_is_rolled_under_load \
-            integrations::kubemq::sdk::a_cluster_with_the_release_before_refuses_the_patterns_until_it_is_upgraded
+        run "$program" cluster::upgrade::a_node_among_nodes_that_are_too_old_disturbs_none_and_can_be_rolled_back
     fi
 done

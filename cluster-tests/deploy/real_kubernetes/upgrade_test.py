@@ -30,18 +30,18 @@ class Upgrade(ReleaseTest):
 
         until(f"{pod} rejects its configuration", crashed)
 
-    def install_released(self, commit: str, program_variable: str, values: Json) -> None:
-        """Installs the chart of a commit, with the broker that the environment variable names."""
+    def install_released(self, commit: str, values: Json) -> None:
+        """Installs the chart of a commit, with the broker of the last release."""
         archive = self.release.home / "released.tar"
         if attempt("git", "-C", REPOSITORY, "archive", "--prefix=released/", "--output", archive, commit, CHART).returncode:
             self.skipTest(f"the git history has no commit {commit}")
         run("tar", "--extract", "--file", archive, "--directory", self.release.home)
         image = IMAGE
-        if LOCAL and (program := os.environ.get(program_variable)):
+        if LOCAL and (program := os.environ.get("TROUPEMQ_LAST_BIN")):
             image = f"troupemq:release-{commit}"
             run(CONTROL, "image", Path(program).resolve(), image)
         else:
-            report(f"without {program_variable}, the old chart runs the current broker")
+            report("without TROUPEMQ_LAST_BIN, the old chart runs the current broker")
         self.release.install(values | {"image": image_values(image)}, chart=f"released/{CHART}")
 
     def test_an_invalid_value_is_rejected_before_any_pod_changes(self) -> None:
@@ -67,7 +67,7 @@ class Upgrade(ReleaseTest):
 
     def test_a_release_of_the_first_chart_upgrades_with_its_values_and_data(self) -> None:
         declared = {"declaredSharedSubscriptions": [{"shareName": "archive", "topicFilter": "archive/#"}]}
-        self.install_released(FIRST_RELEASE, "TROUPEMQ_OLD_BIN", queue_size(4321) | declared | {"minReadySeconds": 2})
+        self.install_released(FIRST_RELEASE, queue_size(4321) | declared | {"minReadySeconds": 2})
         cluster_id, backlog = self.release.status()["cluster_id"], Backlog(self.release)
         with traffic(self.release):
             # Pods of the old chart mount the shared ConfigMap, which even an unchecked value must not reach.
@@ -88,7 +88,7 @@ class Upgrade(ReleaseTest):
         backlog.verify()
 
     def test_a_release_of_the_last_chart_upgrades_with_its_passwords_and_data(self) -> None:
-        self.install_released(LAST_RELEASE, "TROUPEMQ_LAST_BIN", {"restApi": {"enabled": True}})
+        self.install_released(LAST_RELEASE, {"restApi": {"enabled": True}})
         cluster_id, backlog = self.release.status()["cluster_id"], Backlog(self.release)
         password, before = self.release.password("troupemq-api"), self.release.uids()
         with traffic(self.release):

@@ -285,7 +285,7 @@ const TESTS: &[(u16, Where)] = &[
             "deploy::kubernetes::cluster_pods::a_drain_disconnects_clients_at_its_rate_and_can_be_cancelled",
         ]),
     ),
-    // `cluster::upgrade::a_cluster_of_the_release_before_is_rolled_under_load` also covers this,
+    // `cluster::upgrade::a_cluster_with_connectors_and_channels_is_rolled_under_load` also covers this,
     // but needs the previous release's binary. The cluster crate tests mixed versions without it.
     (
         26,

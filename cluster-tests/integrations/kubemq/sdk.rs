@@ -197,27 +197,3 @@ fn the_example_runs_as_its_readme_says() {
         finished.stdout
     );
 }
-
-#[test]
-#[ignore = "needs the program of the release before in TROUPEMQ_OLD_BIN"]
-fn a_cluster_with_the_release_before_refuses_the_patterns_until_it_is_upgraded() {
-    let old = std::env::var_os("TROUPEMQ_OLD_BIN")
-        .expect("TROUPEMQ_OLD_BIN names the program of the release before");
-    let mut trio = Trio::new(Weight::Cluster, |_| {});
-    trio.nodes
-        .iter_mut()
-        .for_each(|node| node.program = Some(old.clone().into()));
-    trio.start_all();
-    for index in 0..3 {
-        let node = &mut trio.nodes[index];
-        node.stop();
-        node.program = None;
-        enable(&mut node.config, "", "");
-        node.launch();
-        trio.wait_ready();
-        if index == 1 {
-            passes("upgrade_test.Mixed", &trio.nodes[..2], &[]);
-        }
-    }
-    passes("upgrade_test.Upgraded", &trio.nodes, &[]);
-}

@@ -205,8 +205,7 @@ async fn a_backlog_expires_in_bounded_memory_and_every_report_is_whole() {
 }
 
 /// Until the cluster version rises, a node can be rolled back, so the previous release must read
-/// its shared payloads. That release also leaves the shard's time an hour ahead here. A release
-/// without the write-ahead log must refuse the converted directory instead.
+/// its shared payloads. That release also leaves the shard's time an hour ahead here.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the program of the release before in TROUPEMQ_OLD_BIN"]
 async fn the_release_before_and_this_one_serve_each_others_data() {
@@ -242,7 +241,6 @@ async fn the_release_before_and_this_one_serve_each_others_data() {
     send(&node, &messages[0]).await;
     node.stop();
 
-    let reads_wal = node.data().join("wal").exists();
     clock.set(0);
     node.program = None;
     node.start();
@@ -251,11 +249,6 @@ async fn the_release_before_and_this_one_serve_each_others_data() {
     receive(&node, 0..10).await;
     node.stop();
     node.program = Some(old.into());
-    if !reads_wal {
-        let refusal = node.refused().stderr;
-        assert!(refusal.contains("format version 2"), "{refusal}");
-        node.program = None;
-    }
     node.start();
     receive(&node, 10..20).await;
     node.stop();

@@ -8,7 +8,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 
 use super::{bench, figure};
-use crate::cluster::upgrade::{VERSION_RAISED, old_program};
+use crate::cluster::upgrade::old_program;
 use crate::harness::config::Files;
 use crate::harness::local_cluster::{PORTS, with_ports};
 use crate::harness::permit::Weight;
@@ -78,39 +78,6 @@ mod heavy {
         let result = run_in_pods(Weight::Cluster, fleet, &[]);
         assert_eq!(result["ok"], true, "{}", result["faults"]);
         assert!(figure(&result, "readings") > 0.0);
-    }
-
-    #[test]
-    #[ignore = "needs the program of release 0.3.0 in TROUPEMQ_OLD_BIN"]
-    fn a_release_without_a_grace_period_loses_readings() {
-        let (mut trio, _) = old_cluster();
-        let result = SMALL.run(&mut trio, |trio| SMALL.inflict(Fault::Freeze, trio));
-        assert_eq!(result["ok"], false);
-        assert!(figure(&result, "readings_missing") > 0.0);
-    }
-
-    #[test]
-    #[ignore = "needs the program of release 0.3.0 in TROUPEMQ_OLD_BIN"]
-    fn a_cluster_is_upgraded_node_by_node_under_a_fleet() {
-        let (mut trio, files) = old_cluster();
-        // The grace period begins with the new cluster version, so a default queue must be enough.
-        let fleet = Fleet { rate: 75, ..SMALL };
-        let result = fleet.run(&mut trio, |trio| {
-            for (node, files) in trio.nodes.iter_mut().zip(files) {
-                node.program = None;
-                node.config.files = Some(files);
-            }
-            fleet.inflict(Fault::RollingRestart, trio);
-            wait::until("the cluster version is raised", VERSION_RAISED, || {
-                let mut logs = trio.nodes.iter().map(|node| node.stderr());
-                logs.find(|log| log.contains("raising the cluster version"))
-            });
-            // The logs now have commands of both versions. This also makes each dashboard subscribe
-            // again: one that subscribed under the old version is not promised the right states.
-            fleet.inflict(Fault::RollingRestart, trio);
-        });
-        fleet.assert_complete(&result);
-        SMALL.assert_complete(&SMALL.run(&mut trio, |trio| SMALL.inflict(Fault::Freeze, trio)));
     }
 
     #[test]
@@ -249,24 +216,6 @@ pub fn shipped_cluster(weight: Weight) -> Trio {
         });
     }
     trio
-}
-
-/// Starts the release without the settings that it does not know. Also returns the whole files.
-fn old_cluster() -> (Trio, Vec<Files>) {
-    let mut trio = shipped_cluster(Weight::Cluster);
-    let mut whole = Vec::new();
-    for node in &mut trio.nodes {
-        node.program = Some(old_program());
-        let files = node.config.files.as_mut().expect("the node's files");
-        whole.push(files.clone());
-        let lines = files.config.split_inclusive('\n');
-        files.config = lines
-            .filter(|line| !line.contains("</grace-period>"))
-            .filter(|line| !line.contains("</cluster-events-topic>"))
-            .collect();
-    }
-    trio.start_all();
-    (trio, whole)
 }
 
 /// The sum of a metric over the nodes from `first` on.

@@ -43,8 +43,8 @@ pub async fn run(node: Arc<ClusterState>) {
         if let Some(transport) = &node.transport {
             transport.set_versions(current, node.settings.protocol.max);
         }
-        let is_new = node.is_initial_member.load(Ordering::Relaxed);
-        let at_once = is_new || node.raises_early.load(Ordering::Acquire);
+        let is_new = || node.is_initial_member.load(Ordering::Relaxed);
+        let at_once = is_new() || node.raises_early.load(Ordering::Acquire);
         let wait = if at_once {
             0
         } else {
@@ -62,7 +62,7 @@ pub async fn run(node: Arc<ClusterState>) {
             .or_else(|| is_minimum_due(&node, common).then_some(VERSION_MIN));
         if let Some(level) = level {
             // Every cluster starts without a version, so its first raise is not an upgrade.
-            if is_new && !had_older_member {
+            if is_new() && !had_older_member {
                 tracing::debug!(version = level, "setting the version of the new cluster");
             } else if logged.replace(level) != Some(level) {
                 tracing::info!(from = current, to = level, "raising the cluster version");

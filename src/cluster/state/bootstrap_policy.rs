@@ -13,10 +13,20 @@ use super::ClusterState;
 const APPROVAL_VALID: Duration = Duration::from_secs(30);
 
 impl ClusterState {
-    /// What keeps this node from bootstrapping, and what the operator can do. `None` if the policy
-    /// is no obstacle.
+    /// What keeps this node from bootstrapping, and what the operator can do. `None` if nothing
+    /// does.
     pub fn bootstrap_obstacle(&self) -> Option<String> {
-        if self.policy.bootstrap == Bootstrap::Majority || self.is_bootstrap_approved() {
+        if self.is_bootstrap_approved() {
+            return None;
+        }
+        if self
+            .transport
+            .as_ref()
+            .is_some_and(|it| it.has_incompatible_peer())
+        {
+            return Some("the nodes of an incompatible release to stop, because they may hold the cluster's data".to_owned());
+        }
+        if self.policy.bootstrap == Bootstrap::Majority {
             return None;
         }
         let expected = self.expected_nodes()?;

@@ -23,6 +23,7 @@ use tokio_rustls::rustls;
 use crate::config::tls::Fault;
 use crate::env::random;
 use crate::protocol::codec::encode;
+use crate::protocol::version::{VERSION_MIN, is_supported};
 use crate::replica::Incarnation;
 
 use super::frame::{Class, read_handshake_frame, write_frame};
@@ -84,7 +85,7 @@ enum Verdict {
 pub enum Refusal {
     #[error(
         "protocol versions {theirs_min}..={theirs_max} and {ours_min}..={ours_max} do not overlap: one node is too old for \
-         this cluster; upgrade it"
+         this cluster; upgrade release by release, or stop all nodes and start them with the new program"
     )]
     Version {
         theirs_min: u16,
@@ -176,7 +177,7 @@ pub async fn dial<S: AsyncRead + AsyncWrite + Unpin>(
         } => (version, who, nonce),
         Challenge::Refused(refusal) => return Err(HandshakeError::RefusedByPeer(refusal)),
     };
-    if !(versions.min..=versions.max).contains(&version) {
+    if !versions.accepts(version) {
         return Err(HandshakeError::Refused(versions.refusal(version, version)));
     }
     let transcript = transcript(&hello, version, &who, &nonce)?;
@@ -258,25 +259,31 @@ pub async fn refuse<S: AsyncWrite + Unpin>(stream: &mut S, refusal: Refusal) -> 
     write_frame(stream, &Challenge::Refused(refusal)).await
 }
 
-/// The protocol versions that a node accepts. The minimum rises with the cluster version.
+/// The protocol versions that a node accepts, as far as this program supports them.
 #[derive(Debug, Clone, Copy)]
 pub struct Versions {
+    /// The stored cluster version. It is sent even if it is unsupported, because the peer decides
+    /// by it which formats it may write.
     pub min: u16,
     pub max: u16,
 }
 
 impl Versions {
+    fn accepts(self, version: u16) -> bool {
+        is_supported(version) && (self.min..=self.max).contains(&version)
+    }
+
     /// The newest version that both nodes support.
     fn common(self, hello: &Hello) -> Option<u16> {
         let version = hello.version_max.min(self.max);
-        (version >= hello.version_min.max(self.min)).then_some(version)
+        (version >= hello.version_min && self.accepts(version)).then_some(version)
     }
 
     fn refusal(self, theirs_min: u16, theirs_max: u16) -> Refusal {
         Refusal::Version {
             theirs_min,
             theirs_max,
-            ours_min: self.min,
+            ours_min: self.min.max(VERSION_MIN),
             ours_max: self.max,
         }
     }
@@ -311,7 +318,7 @@ fn verify(secret: &str, role: &str, transcript: &[u8], mac: &[u8; 32]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::version::{VERSION_MAX, VERSION_MIN};
+    use crate::protocol::version::VERSION_MAX;
 
     const ALL: Versions = Versions {
         min: VERSION_MIN,
@@ -424,22 +431,63 @@ mod tests {
         assert_eq!(ALL.common(&hello(1, VERSION_MIN - 1)), None);
         assert_eq!(ALL.common(&hello(0, 0)), None);
         // The newest common version wins, in either role, but never one below the cluster version.
-        let older = Versions { min: 2, max: 2 };
-        let newer = Versions { min: 2, max: 7 };
+        let older = Versions { min: 9, max: 9 };
+        let newer = Versions { min: 9, max: 12 };
         assert_eq!(
-            (older.common(&hello(2, 7)), newer.common(&hello(2, 2))),
-            (Some(2), Some(2))
+            (older.common(&hello(9, 12)), newer.common(&hello(9, 9))),
+            (Some(9), Some(9))
         );
-        assert_eq!(Versions { min: 3, max: 7 }.common(&hello(2, 2)), None);
+        assert_eq!(Versions { min: 10, max: 12 }.common(&hello(9, 9)), None);
+    }
+
+    const ON_OLD_DATA: Versions = Versions {
+        min: 8,
+        max: VERSION_MAX,
+    };
+
+    #[tokio::test]
+    async fn a_node_on_old_data_reports_its_stored_cluster_version() {
+        let (mut a, mut b) = tokio::io::duplex(16 * 1024);
+        let (dialed, accepted) = tokio::join!(
+            dial(&mut a, who("a"), Class::Messages, "s", ON_OLD_DATA),
+            accept(&mut b, who("b"), "s", ON_OLD_DATA, |_| Ok(())),
+        );
+        assert_eq!(dialed.unwrap().version, VERSION_MAX);
+        assert_eq!(accepted.unwrap().0.cluster_version, 8);
+    }
+
+    #[tokio::test]
+    async fn a_node_on_old_data_refuses_the_release_of_that_data_before_it_authenticates() {
+        let (mut a, mut b) = tokio::io::duplex(16 * 1024);
+        let challenge = Challenge::Challenge {
+            version: 8,
+            who: who("b"),
+            nonce: [0; 32],
+        };
+        write_frame(&mut b, &challenge).await.unwrap();
+        let dialed = dial(&mut a, who("a"), Class::Messages, "s", ON_OLD_DATA).await;
+        let text = dialed.unwrap_err().to_string();
+        assert!(
+            text.contains("release by release, or stop all nodes"),
+            "{text}"
+        );
+        drop(a);
+        let hello: Hello = read_handshake_frame(&mut b).await.unwrap();
+        assert!(read_handshake_frame::<Proof>(&mut b).await.is_err());
+        let of_old_release = Hello {
+            version_max: 8,
+            ..hello
+        };
+        assert_eq!(ON_OLD_DATA.common(&of_old_release), None);
     }
 
     #[tokio::test]
     async fn both_sides_learn_the_common_version_or_that_there_is_none() {
         for (dialer, acceptor, common) in [
-            ((2, 3), (2, 2), Some(2)),
-            ((2, 2), (2, 3), Some(2)),
-            ((2, 9), (3, 8), Some(8)),
-            ((2, 2), (3, 3), None),
+            ((9, 10), (9, 9), Some(9)),
+            ((9, 9), (9, 10), Some(9)),
+            ((2, 12), (10, 11), Some(11)),
+            ((9, 9), (10, 10), None),
         ] {
             let of = |(min, max)| Versions { min, max };
             let (mut a, mut b) = tokio::io::duplex(16 * 1024);
@@ -453,8 +501,8 @@ mod tests {
                 assert!(matches!(
                     dialed,
                     Err(HandshakeError::RefusedByPeer(Refusal::Version {
-                        ours_min: 3,
-                        theirs_max: 2,
+                        ours_min: 10,
+                        theirs_max: 9,
                         ..
                     }))
                 ));

@@ -569,6 +569,11 @@ impl Transport {
         self.last_refusal.get(monotonic_ms())
     }
 
+    /// Whether a node that this one dials runs a release that is too old or too new.
+    pub(crate) fn has_incompatible_peer(&self) -> bool {
+        self.last_refusal.has_incompatible_peer(monotonic_ms())
+    }
+
     /// Whether to redial without TLS after this failed TLS attempt.
     fn falls_back_to_plain(&self, met: &Result<(Stream, Introduction), HandshakeError>) -> bool {
         let is_plain = matches!(

@@ -20,12 +20,23 @@ struct Refused {
 /// refusal by a peer comes first: a node with a wrong certificate also refuses its own address, and
 /// cannot tell that from a peer's.
 #[derive(Default)]
-pub(super) struct LastRefusal(Mutex<Option<Refused>>);
+pub(super) struct LastRefusal {
+    last: Mutex<Option<Refused>>,
+    /// When any address last had no protocol version in common with this node.
+    incompatible_ms: Mutex<Option<u64>>,
+}
 
 impl LastRefusal {
     /// Records the result of an attempt. `None` is a success.
     pub fn record(&self, address: &str, error: Option<&HandshakeError>, now_ms: u64) {
-        let mut last = self.0.lock();
+        if let Some(
+            HandshakeError::Refused(Refusal::Version { .. })
+            | HandshakeError::RefusedByPeer(Refusal::Version { .. }),
+        ) = error
+        {
+            *self.incompatible_ms.lock() = Some(now_ms);
+        }
+        let mut last = self.last.lock();
         match error {
             None => _ = last.take_if(|last| last.address == address),
             Some(
@@ -54,9 +65,15 @@ impl LastRefusal {
         }
     }
 
+    pub fn has_incompatible_peer(&self, now_ms: u64) -> bool {
+        self.incompatible_ms
+            .lock()
+            .is_some_and(|at_ms| now_ms < at_ms + MAX_AGE_MS)
+    }
+
     /// The address and the reason of a recent refusal.
     pub fn get(&self, now_ms: u64) -> Option<(String, String)> {
-        let last = self.0.lock();
+        let last = self.last.lock();
         last.as_ref()
             .filter(|last| now_ms < last.at_ms + MAX_AGE_MS)
             .map(|last| (last.address.clone(), last.reason.clone()))
@@ -66,6 +83,25 @@ impl LastRefusal {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_incompatible_peer_is_known_beside_another_refusal_until_it_is_gone() {
+        let last = LastRefusal::default();
+        last.record(
+            "a",
+            Some(&HandshakeError::RefusedByPeer(Refusal::Secret)),
+            0,
+        );
+        assert!(!last.has_incompatible_peer(0));
+        let too_old = HandshakeError::Refused(Refusal::Version {
+            theirs_min: 8,
+            theirs_max: 8,
+            ours_min: 9,
+            ours_max: 10,
+        });
+        last.record("b", Some(&too_old), 0);
+        assert!(last.has_incompatible_peer(1) && !last.has_incompatible_peer(MAX_AGE_MS));
+    }
 
     #[test]
     fn a_refusal_stays_until_its_address_accepts_or_it_expires() {
