@@ -126,7 +126,7 @@ impl Cluster {
     }
 
     /// Raises the cluster version as soon as all members support it, without the time in which a
-    /// node could be rolled back. Features that cannot work before then call this on every node.
+    /// node could be rolled back. Call it on every node.
     pub fn raise_version_early(&self) {
         self.inner.node.raises_early.store(true, Ordering::Release);
     }

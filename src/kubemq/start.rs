@@ -19,9 +19,6 @@ pub fn start(context: &ServiceContext) -> Result<(), StartError> {
     else {
         return Ok(());
     };
-    if let Some(cluster) = context.node().cluster() {
-        cluster.raise_version_early();
-    }
     let operations = Arc::new(Operations::new(context.client().clone(), settings));
     let channels = operations.channels.clone();
     let stopping = context.stopping();

@@ -6,9 +6,9 @@
 use std::collections::HashSet;
 
 use bytestring::ByteString;
+use troupemq_core::replica::State;
 use troupemq_core::replica::access::{self, AccessCommand, AccessTable};
 use troupemq_core::replica::backup::{Item, Part};
-use troupemq_core::replica::{State, since};
 use troupemq_session::auth::built_in::{ROLE, USER};
 
 use super::error::BackupError;
@@ -162,8 +162,7 @@ async fn restore_records(
             .collect()
     };
     let was_present = job.read(access::SHARD, compare)?;
-    let is_supported = job.cluster.cluster_version() >= since::ACCESS_TABLE;
-    if is_supported && was_present.contains(&false) {
+    if was_present.contains(&false) {
         let _charge = job.charge_disks(bytes).await?;
         let memory_bytes = bytes + records.len() * AccessTable::bytes_of_record(0);
         let _memory = job.charge_memory(memory_bytes as u64).await?;
@@ -184,7 +183,6 @@ async fn restore_records(
             .into_iter()
             .find(|(prefix, _)| key.starts_with(prefix));
         let verdict = match kind {
-            _ if !is_supported => Verdict::LeftOut(LeftOutReason::OldClusterVersion),
             _ if is_present && !was_present => Verdict::Restored,
             Some(_) if !is_present => Verdict::LeftOut(LeftOutReason::Superseded),
             // Two revocations of a certificate differ only in their notes.

@@ -14,7 +14,7 @@ use troupemq_core::replica::backup::Item;
 use troupemq_core::replica::channel::{
     BackupPosition, ChannelId, ChannelKey, ChannelOutcome, Content, Pattern, Reader, Refusal,
 };
-use troupemq_core::replica::{Outcome, State, footprint, since};
+use troupemq_core::replica::{Outcome, State, footprint};
 
 use super::error::BackupError;
 use super::job::Job;
@@ -142,9 +142,6 @@ pub(super) async fn restore(
     position: BackupPosition,
     channel: ChannelId,
 ) -> Result<Verdict, BackupError> {
-    if job.cluster.cluster_version() < since::CHANNEL_POSITIONS {
-        return Ok(Verdict::LeftOut(LeftOutReason::OldClusterVersion));
-    }
     let (shard, command) = position.clone().command(job.cluster.shards(), channel);
     if let Some(sequence) = job.read(shard, |state| present(state, &position))? {
         let is_same = sequence == position.sequence

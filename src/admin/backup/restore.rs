@@ -18,7 +18,7 @@ use troupemq_core::replica::channel::{BackupPosition, Reader};
 use troupemq_core::replica::command::{SubscriptionRecord, WillRecord};
 use troupemq_core::replica::session::{QueueEntry, StoredSession};
 use troupemq_core::replica::time::shifted;
-use troupemq_core::replica::{Command, Outcome, ShardId, State, consumer, footprint, since};
+use troupemq_core::replica::{Command, Outcome, ShardId, State, consumer, footprint};
 use troupemq_core::signal::ConnectionFacts;
 use troupemq_mqtt::{GroupId, Message, ReasonCode};
 use troupemq_session::kubemq;
@@ -338,13 +338,6 @@ impl<S: Source> Restorer<'_, S> {
         if expires_in_ms == Some(0) {
             return Ok(Plan::Decided(Verdict::Skipped));
         }
-        if session.facts.mount_point().is_some()
-            && self.job.cluster.cluster_version() < since::MOUNT_POINTS
-        {
-            return Ok(Plan::Decided(Verdict::LeftOut(
-                LeftOutReason::OldClusterVersion,
-            )));
-        }
         if self.has_other_mount_point(client)? {
             return Ok(Plan::Decided(SUPERSEDED));
         }
@@ -511,7 +504,7 @@ impl<S: Source> Restorer<'_, S> {
                 self.session_entry(&mut queue, client, item, message)?
             }
             (Owner::Group(group), Some(message))
-                if self.can_wait(group) || self.has_member(group) =>
+                if Self::can_wait(group) || self.has_member(group) =>
             {
                 Plan::Apply(Step::GroupEntry {
                     group: group.clone(),
@@ -605,17 +598,15 @@ impl<S: Source> Restorer<'_, S> {
         self.job.node.routing.is_declared(group) || !self.job.node.routing.members(group).is_empty()
     }
 
-    /// Older nodes remove a queue without members. An internal group consists of streams, and no
-    /// list would show its queue.
-    fn can_wait(&self, group: &GroupId) -> bool {
-        self.job.cluster.cluster_version() >= since::RESTORED_GROUP_WAIT
-            && !consumer::is_internal(&group.share)
+    /// An internal group consists of streams, and no list would show its queue.
+    fn can_wait(group: &GroupId) -> bool {
+        !consumer::is_internal(&group.share)
     }
 
     /// Whether the group's queue would otherwise end with a connection, or at once.
     fn must_wait(&self, group: &GroupId) -> bool {
         let routing = &self.job.node.routing;
-        self.can_wait(group)
+        Self::can_wait(group)
             && !routing.is_declared(group)
             && !routing
                 .members(group)

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use time::OffsetDateTime;
 use troupemq_cluster::Cluster;
 use troupemq_cluster::clock::wall_ms;
-use troupemq_core::replica::{NodeId, since};
+use troupemq_core::replica::NodeId;
 use troupemq_server::actor::context::calls::CallError;
 use troupemq_server::service::ServiceContext;
 
@@ -188,11 +188,10 @@ impl Backups {
         let mut survey = Survey::default();
         let mut missing = cluster.members();
         for (node, listing) in nodes.into_iter().zip(listings) {
-            let is_old = listing == Err(CallError::OldRelease);
             let listing = listing
                 .ok()
                 .and_then(|body| serde_json::from_slice::<Listing>(&body).ok());
-            missing.retain(|member| member.id != node || (listing.is_none() && !is_old));
+            missing.retain(|member| member.id != node || listing.is_none());
             let Some(listing) = listing else { continue };
             survey.finished.extend(listing.finished);
             survey.is_peer_busy |= listing.is_busy && node != cluster.node();
@@ -388,9 +387,6 @@ impl Backups {
         id: String,
         with_access: bool,
     ) -> Result<Backup, ApiError> {
-        if self.cluster()?.cluster_version() < since::RESTORE {
-            return Err(ApiError::not_active());
-        }
         let (claim, survey) = self.claim().await?;
         let name = id.clone();
         let archive = match self

@@ -7,7 +7,7 @@
 
 use troupemq_cluster::SubmitError;
 use troupemq_core::replica::consumer::Checkpoint;
-use troupemq_core::replica::{Command, Outcome, ShardId, since};
+use troupemq_core::replica::{Command, Outcome, ShardId};
 use troupemq_mqtt::Message;
 
 use super::error::BackupError;
@@ -40,7 +40,7 @@ impl Skews {
                 own_ms,
                 recorded_ms: serde_json::from_str(&stored.text).unwrap_or_default(),
             };
-            if !skews.add_own() || job.cluster.cluster_version() < since::CHECKPOINTS {
+            if !skews.add_own() {
                 return Ok(skews);
             }
             let text = serde_json::to_string(&skews.recorded_ms).map_err(std::io::Error::other)?;

@@ -7,7 +7,7 @@ use bytestring::ByteString;
 use futures_util::future::try_join_all;
 use tokio::time::Instant;
 use troupemq_cluster::SubmitError;
-use troupemq_core::replica::{Extension, Identity, Outcome, State, Subject, since};
+use troupemq_core::replica::{Extension, Identity, Outcome, State, Subject};
 use troupemq_core::signal::ConnectionFacts;
 
 use super::Admin;
@@ -54,9 +54,6 @@ impl Admin {
                 .saturating_sub(u64::from(search.offline_s) * 1000),
         );
         self.catch_up(self.shards()).await?;
-        if !dry_run && self.cluster.cluster_version() < since::EXTENSIONS {
-            return Err(ApiError::not_active());
-        }
         let read = |state: &State, after: Option<&str>| {
             sessions(state, after, |session| {
                 let since = session

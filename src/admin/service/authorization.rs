@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use troupemq_core::replica::since;
 use troupemq_core::signal::ConnectionFacts;
 use troupemq_server::actor::auth::authorizer::{Selector, Withdrawal};
 use troupemq_session::mount::own_client_id;
@@ -73,10 +72,6 @@ impl Admin {
             .map(str::to_owned)
             .collect();
         let all = self.ask_all::<()>(&Request::ForgetLogins(names)).await;
-        // An older node does not know the request.
-        if self.cluster.cluster_version() < since::WITHDRAWALS {
-            return Ok(());
-        }
         self.require_answers(all.missing)
     }
 

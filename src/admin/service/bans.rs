@@ -134,7 +134,6 @@ impl Admin {
         let target = BanTarget::new(request.client_id, request.address.as_deref())
             .map_err(|why| invalid(&why))?;
         self.check_current()?;
-        self.check_upgraded()?;
         if !self.has_ban(&target) && self.ban_count() >= BANS_MAX {
             return Err(ApiError::conflict(format_args!(
                 "There are already {BANS_MAX} bans; remove some, or ban a network"

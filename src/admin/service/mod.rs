@@ -43,8 +43,8 @@ use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
-use troupemq_cluster::{Cluster, MemberStatus};
-use troupemq_core::replica::{Command, NodeId, ShardId, State, since};
+use troupemq_cluster::Cluster;
+use troupemq_core::replica::{Command, NodeId, ShardId, State};
 use troupemq_server::actor::context::ServerContext;
 use troupemq_server::actor::flow::disk_budget::Charge;
 use troupemq_server::actor::flow::memory_room::{Need, REFUSAL};
@@ -248,21 +248,6 @@ impl Admin {
                 .await;
         }
         Ok(())
-    }
-
-    /// Refuses a change that nodes of an older release would ignore.
-    fn check_upgraded(&self) -> Result<(), ApiError> {
-        let is_old = |member: &MemberStatus| {
-            member
-                .version
-                .as_ref()
-                .is_some_and(|(_, (_, newest))| *newest < since::CALLS)
-        };
-        if self.cluster.members().iter().any(is_old) {
-            Err(ApiError::not_active())
-        } else {
-            Ok(())
-        }
     }
 
     /// Keep the charge until the item is stored.

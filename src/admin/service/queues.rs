@@ -4,10 +4,9 @@
 //! node, for QoS 0 and for clean sessions.
 
 use bytestring::ByteString;
-use troupemq_core::replica::command::QueueStep;
 use troupemq_core::replica::session::{Queue, QueueEntry, QueueHead};
 use troupemq_core::replica::{
-    self, Command, ConnectionRef, Extension, QueueRead, ShardId, State, Subject, since,
+    self, Command, ConnectionRef, Extension, QueueRead, ShardId, State, Subject,
 };
 use troupemq_mqtt::{GroupId, Message, QoS};
 use troupemq_server::actor::worker::inspection;
@@ -173,10 +172,6 @@ impl Admin {
     /// Removes the messages that are queued now, except those in flight. Returns their number.
     pub async fn purge(&self, owner: &QueueOwner) -> Result<usize, ApiError> {
         let (shard, connection) = self.locate(owner).await?;
-        if matches!(owner, QueueOwner::Client(_)) && self.cluster.cluster_version() < since::DISCARD
-        {
-            return Err(ApiError::not_active());
-        }
         let stored = self.read(shard, |state| {
             Some((
                 state.identity(owner.subject())?,
@@ -202,20 +197,11 @@ impl Admin {
                     client: client.clone(),
                     seqs,
                 },
-                QueueOwner::Group(group) if self.cluster.cluster_version() >= since::EXTENSIONS => {
-                    Extension::Purge {
-                        owner: replica::QueueOwner::Group(group.clone()),
-                        seqs,
-                    }
-                    .into()
+                QueueOwner::Group(group) => Extension::Purge {
+                    owner: replica::QueueOwner::Group(group.clone()),
+                    seqs,
                 }
-                QueueOwner::Group(group) => Command::AcknowledgeShared {
-                    group: group.clone(),
-                    steps: seqs
-                        .into_iter()
-                        .map(|seq| (seq, QueueStep::Completed))
-                        .collect(),
-                },
+                .into(),
             };
             if self
                 .cluster

@@ -7,7 +7,7 @@ use std::cmp::Ordering;
 
 use bytestring::ByteString;
 use troupemq_core::replica::command::SubscriptionRecord;
-use troupemq_core::replica::{Command, ConnectionRef, Outcome, State, footprint, since};
+use troupemq_core::replica::{Command, ConnectionRef, Outcome, State, footprint};
 use troupemq_mqtt::packet::{RetainHandling, SubscriptionOptions};
 use troupemq_mqtt::{QoS, SubscriptionFilter, topic_filter};
 use troupemq_server::actor::flow::memory_room::Need;
@@ -220,9 +220,6 @@ impl Admin {
         &self,
         id: &str,
     ) -> Result<(Option<ConnectionRef>, Option<std::sync::Arc<str>>), ApiError> {
-        if self.cluster.cluster_version() < since::OPERATOR_SUBSCRIPTIONS {
-            return Err(ApiError::not_active());
-        }
         self.read_session(id, |session| {
             match session.subscriptions.keys().any(kubemq::is_marker) {
                 true => Err(has_grammar()),

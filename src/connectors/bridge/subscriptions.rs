@@ -143,11 +143,9 @@ impl Subscriptions {
                 };
                 self.known = serde_json::from_str(&checkpoint.text).unwrap_or_default();
                 self.stored = Some((self.known.clone(), checkpoint.revision));
-                if self.client.has_checkpoints() {
-                    let filters = self.wanted.iter().map(|request| request.filter.to_string());
-                    self.unrecorded
-                        .extend(filters.filter(|filter| !self.known.has(filter)));
-                }
+                let filters = self.wanted.iter().map(|request| request.filter.to_string());
+                self.unrecorded
+                    .extend(filters.filter(|filter| !self.known.has(filter)));
             }
             let mut next = self.known.clone();
             next.forget();
@@ -219,7 +217,7 @@ impl Subscriptions {
         let Some((stored, revision)) = &self.stored else {
             return false;
         };
-        if *stored == next || !self.client.has_checkpoints() {
+        if *stored == next {
             return true;
         }
         let name = self.bridge.connector_name();

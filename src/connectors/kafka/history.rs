@@ -8,7 +8,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::mpsc::sync_channel;
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
 use troupemq_core::replica::consumer::Checkpoint;
@@ -114,8 +113,6 @@ pub(super) struct SharedHistory {
     client: InternalClient,
     runtime: Handle,
     name: String,
-    /// Stands in until the cluster version has checkpoints.
-    unsaved: Mutex<History>,
 }
 
 impl SharedHistory {
@@ -125,7 +122,6 @@ impl SharedHistory {
             client,
             runtime,
             name,
-            unsaved: Mutex::default(),
         }
     }
 
@@ -136,7 +132,7 @@ impl SharedHistory {
             .checkpoint(&self.name)
             .ok_or("cannot read the mapping's start offsets from this node's replica")?;
         if stored.revision == 0 {
-            return Ok((self.unsaved.lock().clone(), 0));
+            return Ok((History::default(), 0));
         }
         let history = serde_json::from_str(&stored.text)
             .map_err(|error| format!("invalid stored start offsets: {error}"))?;
@@ -153,10 +149,6 @@ impl SharedHistory {
             let (before, revision) = self.load()?;
             let mut history = before.clone();
             change(&mut history)?;
-            if revision == 0 && !self.client.has_checkpoints() {
-                *self.unsaved.lock() = history;
-                return Ok(());
-            }
             if (revision > 0 && history == before) || self.save(&history, revision + 1, timeout)? {
                 return Ok(());
             }

@@ -40,7 +40,7 @@ pub(super) struct Retained {
     pub started_at_ms: u64,
     /// `None` until it is loaded.
     history: Option<History>,
-    /// The history as the checkpoint has it. `None` below the cluster version of checkpoints.
+    /// The history as the checkpoint has it.
     saved: Option<History>,
     /// When the entries that are not in the history get their values. `None` if there are none.
     due_at: Option<Instant>,
@@ -64,7 +64,7 @@ impl Retained {
         if self.history.is_none() {
             self.history = Some(self.load()?);
         }
-        if self.history == self.saved || !self.client.has_checkpoints() {
+        if self.history == self.saved {
             return Ok(());
         }
         let text = serde_json::to_string(&self.history)

@@ -90,9 +90,6 @@ pub fn start(
             .register(collector)
             .map_err(|error| StartError(error.to_string()))?;
     }
-    if let Some(cluster) = node.cluster() {
-        cluster.raise_version_early();
-    }
     let router = Arc::new(Router::new(
         settings,
         metrics,

@@ -18,7 +18,6 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 use troupemq_core::bounded_cache::BoundedCache;
-use troupemq_core::replica::since;
 use troupemq_mqtt::{Message, QoS};
 use troupemq_server::actor::mailbox::clock;
 use troupemq_server::consumer::{LiveSubscription, SubscribeError, new_message, origin, source_of};
@@ -208,12 +207,6 @@ impl Rpc {
         mut request: Request,
     ) -> Result<impl Future<Output = Result<Response, RpcError>> + Send + use<>, RpcError> {
         let node = self.client.node();
-        if node
-            .cluster()
-            .is_some_and(|cluster| cluster.cluster_version() < since::CONSUMERS)
-        {
-            return Err(RpcError::NotUpgraded);
-        }
         let key = rand::random();
         let (requester, response) = oneshot::channel();
         if !self

@@ -4,17 +4,10 @@ use super::durable::shard_of;
 use crate::cluster::SubmitError;
 use crate::internal_client::InternalClient;
 use crate::replica::consumer::Checkpoint;
-use crate::replica::{Command, Outcome, since};
+use crate::replica::{Command, Outcome};
 
 #[doc(hidden)]
 impl InternalClient {
-    /// Whether the cluster version has checkpoints.
-    pub fn has_checkpoints(&self) -> bool {
-        self.node()
-            .cluster()
-            .is_some_and(|cluster| cluster.cluster_version() >= since::CHECKPOINTS)
-    }
-
     /// The local replica's copy, which may be behind. `None` if the replica cannot be read.
     pub fn checkpoint(&self, name: &str) -> Option<Checkpoint> {
         let cluster = self.node().cluster()?;

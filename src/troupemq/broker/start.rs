@@ -231,10 +231,6 @@ impl<'a> Startup<'a> {
             .spawn(starting)
             .await?
             .map_err(|error| restart::after_failed_start(error, storage))?;
-        if self.config.is_some_and(|config| config.has_mount_points()) {
-            // Tenants cannot log in until the cluster version has mount points.
-            cluster.raise_version_early();
-        }
         node.connect_cluster(cluster.clone());
         // Repeat the leadership events that fired before the cluster handle was connected.
         for shard in (0..cluster.shards()).map(ShardId) {

@@ -717,9 +717,6 @@ async fn assemble(
     let cluster = Cluster::start_in_zone(cluster_settings, zone, storage, Arc::clone(&hooks))
         .await
         .map_err(|e| e.to_string())?;
-    if setup.config.has_mount_points() {
-        cluster.raise_version_early();
-    }
     node.connect_cluster(cluster.clone());
     InternalClient::new(Arc::clone(&node)).serve_retained_barrier();
     for shard in (0..SHARDS).map(ShardId) {

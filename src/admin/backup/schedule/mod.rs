@@ -143,10 +143,7 @@ impl Scheduler {
                 .node()
                 .cluster()
                 .is_some_and(|cluster| cluster.leads(ShardId(0)));
-            if is_leader
-                && self.context.client().has_checkpoints()
-                && let Err(error) = self.begin_if_due().await
-            {
+            if is_leader && let Err(error) = self.begin_if_due().await {
                 tracing::debug!(%error, "the scheduled backup has to wait");
             }
         }

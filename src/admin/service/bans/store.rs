@@ -1,8 +1,8 @@
 //! Stores the bans of operators in the access table, and migrates those of older releases.
 //!
-//! Before `since::REPLICATED_BANS`, they are in `records`. One node then merges the records of the
-//! members, and imports them together with `MIGRATED_KEY`. From that log entry on, all nodes ignore
-//! the bans in `records`, so a node that was away cannot bring one back.
+//! Releases before 0.4.0 kept them in `records`. One node merges the records of the members, and
+//! imports them together with `MIGRATED_KEY`. From that log entry on, all nodes ignore the bans in
+//! `records`, so a node that was away cannot bring one back.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use troupemq_core::replica::access::{AccessCommand, BANS, SHARD};
-use troupemq_core::replica::{NodeId, Outcome, since};
+use troupemq_core::replica::{NodeId, Outcome};
 use troupemq_server::actor::context::operator_bans::{BanSet, MIGRATED_KEY, split_record};
 
 use super::{BanTarget, until_ms};
@@ -84,22 +84,6 @@ impl Admin {
         &self,
         changes: BTreeMap<String, Option<&Ban>>,
     ) -> Result<(), ApiError> {
-        if !self.replicates_bans() {
-            for (key, ban) in &changes {
-                match ban {
-                    Some(ban) => {
-                        self.records
-                            .set(key.clone(), Record::Ban(Ban::clone(ban)), until_ms(ban))
-                    }
-                    None => _ = self.records.remove(key),
-                }
-            }
-            self.commit_records().await?;
-            // Otherwise a migration may have missed the change.
-            if !self.replicates_bans() {
-                return Ok(());
-            }
-        }
         self.check_current()?;
         let began = tokio::time::Instant::now();
         while let Err(error) = self.migrate_bans().await {
@@ -116,7 +100,7 @@ impl Admin {
         try_join_all(stored).await.map(drop)
     }
 
-    /// Migrates the bans when the cluster can, and deletes those that have ended. A step that fails
+    /// Migrates the old bans, and deletes those that have ended. A step that fails
     /// is repeated in the next round.
     pub(in crate::service) async fn maintain_bans(&self) {
         loop {
@@ -124,10 +108,7 @@ impl Admin {
                 tokio::time::sleep(TICK).await;
                 if self.has_migrated_bans() {
                     self.records.forget(BANS);
-                } else if self.replicates_bans()
-                    && self.cluster.leads(SHARD)
-                    && !self.unmigrated_bans().is_empty()
-                {
+                } else if self.cluster.leads(SHARD) && !self.unmigrated_bans().is_empty() {
                     let _ = self.migrate_bans().await;
                 }
             }
@@ -143,11 +124,8 @@ impl Admin {
         }
     }
 
-    /// Passes this node's records to the migrating node, once this node adds no more bans to them.
+    /// Passes this node's records to the migrating node.
     pub(in crate::service) async fn hand_over_bans(&self, to: NodeId) -> Result<(), ApiError> {
-        if !self.replicates_bans() {
-            return Err(ApiError::not_active());
-        }
         let members = self.cluster.members();
         match members
             .iter()
@@ -222,10 +200,6 @@ impl Admin {
         Err(ApiError::conflict(
             "The bans of the previous release cannot be converted during an import of users; try again after it",
         ))
-    }
-
-    fn replicates_bans(&self) -> bool {
-        self.cluster.cluster_version() >= since::REPLICATED_BANS || self.has_migrated_bans()
     }
 
     fn has_migrated_bans(&self) -> bool {

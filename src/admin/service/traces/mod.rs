@@ -118,7 +118,6 @@ impl Admin {
     /// When it returns, all reachable nodes know the recording.
     pub async fn create_trace(&self, new: NewTrace) -> Result<TraceRecording, ApiError> {
         let definition = validate(new)?;
-        self.check_upgraded()?;
         if self.trace_record(&definition.name).is_ok() {
             return Err(ApiError::invalid(format_args!(
                 "A trace recording with the name '{}' already exists",

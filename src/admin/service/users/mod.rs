@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use bytestring::ByteString;
 use troupemq_core::replica::access::{AccessCommand, AccessTable, SHARD};
-use troupemq_core::replica::{Outcome, State, since};
+use troupemq_core::replica::{Outcome, State};
 use troupemq_server::actor::flow::memory_room::Need;
 use troupemq_session::auth::built_in::{BuiltInUsers, ROLE, USER, UserRecord};
 
@@ -78,11 +78,7 @@ impl Admin {
     async fn catch_up_access(&self) -> Result<&Arc<BuiltInUsers>, ApiError> {
         let users = self.built_in()?;
         self.catch_up([SHARD]).await?;
-        if self.cluster.cluster_version() < since::ACCESS_TABLE {
-            Err(ApiError::not_active())
-        } else {
-            Ok(users)
-        }
+        Ok(users)
     }
 
     pub(super) fn access_record(

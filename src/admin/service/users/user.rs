@@ -7,7 +7,7 @@ use std::sync::Arc;
 use rand::CryptoRng;
 use rand::distr::{Alphanumeric, SampleString};
 use troupemq_config::attributes;
-use troupemq_core::replica::{access, since};
+use troupemq_core::replica::access;
 use troupemq_session::auth::built_in::{ROLE, USER, UserRecord, hashes, is_client_id_pattern};
 use troupemq_session::auth::password::PASSWORD_LEN_MAX;
 use troupemq_session::auth::scram::Mechanism;
@@ -371,7 +371,6 @@ impl Admin {
             removes_other_attributes: request.attributes.is_some(),
             attributes: request.attributes.into_iter().flatten().collect(),
         };
-        self.check_change_is_supported(&change)?;
         let check = |present: Option<&str>| {
             // A role that was deleted does not keep its users from being changed.
             let has_role =
@@ -418,26 +417,6 @@ impl Admin {
         self.remove_access_record(USER, name).await?;
         self.node.cancel_unrecorded_wills(name).await;
         Ok(())
-    }
-
-    /// A node of an earlier release would accept any client id, would take attributes for roles,
-    /// and would match no password with a hash of EMQX.
-    pub(super) fn check_change_is_supported(&self, change: &Change) -> Result<(), ApiError> {
-        let binds = change
-            .client_ids
-            .as_ref()
-            .is_some_and(|ids| !ids.is_empty());
-        let has_emqx_hash =
-            matches!(&change.secret, Some(Secret::Hashes(it)) if hashes::is_of_emqx(it));
-        let version = self.cluster.cluster_version();
-        if (binds && version < since::EXTENSIONS)
-            || (!change.attributes.is_empty() && version < since::MOUNT_POINTS)
-            || (has_emqx_hash && version < since::IMPORTED_HASHES)
-        {
-            Err(ApiError::not_active())
-        } else {
-            Ok(())
-        }
     }
 
     pub(super) fn is_role(&self, id: &str) -> bool {

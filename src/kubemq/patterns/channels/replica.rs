@@ -8,9 +8,7 @@ use troupemq_cluster::{ChannelWatch, Cluster, PublishSequence};
 use troupemq_core::replica::channel::{
     ChannelCommand, ChannelKey, ChannelMessage, ChannelOutcome, HolderId, MessageRead,
 };
-use troupemq_core::replica::{
-    Command, Identity, Outcome, ReadError, ShardId, State, Subject, since,
-};
+use troupemq_core::replica::{Command, Identity, Outcome, ReadError, ShardId, State, Subject};
 
 use super::{ChannelError, Channels, Result};
 
@@ -19,24 +17,8 @@ const REPAIR_POLLS_MAX: u32 = 50;
 const REPAIR_POLL: Duration = Duration::from_millis(100);
 
 impl Channels {
-    /// The cluster, if it supports channels.
     pub(in crate::patterns) fn cluster(&self) -> Result<&Cluster> {
-        let cluster = self.0.node.cluster().ok_or(ChannelError::Unavailable)?;
-        if cluster.cluster_version() >= since::CHANNELS {
-            Ok(cluster)
-        } else if cluster.is_ready() {
-            Err(ChannelError::NotUpgraded)
-        } else {
-            Err(ChannelError::Unavailable)
-        }
-    }
-
-    /// Whether the cluster stores the positions of groups and sessions.
-    pub(in crate::patterns) fn keeps_positions(&self) -> bool {
-        self.0
-            .node
-            .cluster()
-            .is_some_and(|cluster| cluster.cluster_version() >= since::CHANNEL_POSITIONS)
+        self.0.node.cluster().ok_or(ChannelError::Unavailable)
     }
 
     pub(in crate::patterns) fn shard_of(&self, key: &ChannelKey) -> Result<ShardId> {

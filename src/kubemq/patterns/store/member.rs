@@ -37,14 +37,10 @@ pub(super) struct Member {
     name: ByteString,
     group: ByteString,
     id: HolderId,
-    /// False while the group is one of cluster version 6, which ends with its last member.
-    is_durable: bool,
     /// The number of claims that were delivered, and how many of them the group was told are
     /// processed.
     received: u64,
     confirmed: u64,
-    /// The first sequence of the last claim that was delivered.
-    done: Option<u64>,
     /// `None` if each call of `next` confirms the page before it.
     stream: Option<Stream>,
 }
@@ -74,10 +70,8 @@ impl Member {
             shard: cursor.shard,
             name: cursor.key.name.clone(),
             group: group.into(),
-            is_durable: false,
             received: 0,
             confirmed: 0,
-            done: None,
             stream: client_id.map(|_| Stream {
                 joined: now,
                 paused_until: now,
@@ -99,10 +93,8 @@ impl Member {
         if self.channels.cluster()?.incarnation() != self.id.incarnation {
             self.id = self.channels.new_holder();
         }
-        self.is_durable = self.channels.keeps_positions();
         self.received = 0;
         self.confirmed = 0;
-        self.done = None;
         if let Some(stream) = &mut self.stream {
             stream.confirmation = Confirmation::default();
         }
@@ -110,35 +102,22 @@ impl Member {
         let position = self.channels.read(self.shard, |state| {
             state.group_position(&self.name, &self.group)
         })?;
-        let _new_group = (self.is_durable && position.is_none())
+        let _new_group = position
+            .is_none()
             .then(|| {
                 self.channels
                     .admit_memory(Need::Growth, CHANNEL_GROUP_BYTES)
             })
             .transpose()?;
-        let name = self.name.clone();
-        let group = self.group.clone();
-        let member = self.id;
-        let join = if self.is_durable {
-            DurableCommand::Join {
-                name,
-                group,
-                member,
-                owner,
-                start,
-                channels_max,
-            }
-            .into()
-        } else {
-            ChannelCommand::Join {
-                name,
-                group,
-                member,
-                start,
-                channels_max,
-            }
+        let join = DurableCommand::Join {
+            name: self.name.clone(),
+            group: self.group.clone(),
+            member: self.id,
+            owner,
+            start,
+            channels_max,
         };
-        match self.channels.submit(self.shard, join, None).await {
+        match self.channels.submit(self.shard, join.into(), None).await {
             Err(ChannelError::UnknownTransaction) => Err(ChannelError::Unavailable),
             Ok(ChannelOutcome::Purged { .. }) => {
                 warn_limited!(
@@ -195,7 +174,6 @@ impl Member {
         };
         let messages = self.channels.fetch(read).await?;
         cursor.position = Some((channel, sequences.end.max(cursor.next_in(channel))));
-        self.done = Some(sequences.start);
         self.received += 1;
         if let Some(stream) = &mut self.stream {
             let events = u32::try_from(messages.len()).unwrap_or(u32::MAX);
@@ -207,23 +185,17 @@ impl Member {
         Ok(messages)
     }
 
-    /// Joins again if the channel was deleted and created anew, this node was declared dead, or the
-    /// cluster has been upgraded.
+    /// Joins again if the channel was deleted and created anew, or this node was declared dead.
     async fn wait_for_turn(&mut self, cursor: &mut Cursor) -> Result<()> {
         let mut yield_until = None;
         loop {
             let (channel, turn) = self.channels.read(self.shard, |state| {
-                let turn = if self.is_durable {
-                    state.durable_turn(&cursor.key, &self.group, self.id, self.received)
-                } else {
-                    state.group_turn(&cursor.key, &self.group, self.id, self.done)
-                };
+                let turn = state.durable_turn(&cursor.key, &self.group, self.id, self.received);
                 (state.channel_id(&cursor.key), turn)
             })?;
-            let is_outdated = !self.is_durable && self.channels.keeps_positions();
             let confirms_at = self.confirm();
             match (turn, channel) {
-                (_, Some(channel)) if turn == GroupTurn::NotMember || is_outdated => {
+                (GroupTurn::NotMember, Some(channel)) => {
                     self.submit_join(cursor, Start::Sequence(cursor.next_in(channel)), 0)
                         .await?
                 }
@@ -250,11 +222,11 @@ impl Member {
     /// Tells the group about the claims that count as processed. Returns when the next one will.
     fn confirm(&mut self) -> Option<Instant> {
         let (confirmed, next_due) = match &mut self.stream {
-            Some(Stream { confirmation, .. }) if self.is_durable => (
+            Some(Stream { confirmation, .. }) => (
                 confirmation.confirmed(Instant::now()),
                 confirmation.next_due(),
             ),
-            _ => (self.received, None),
+            None => (self.received, None),
         };
         if std::mem::replace(&mut self.confirmed, confirmed) != confirmed {
             // If this fails, the next claim confirms them.
@@ -264,7 +236,7 @@ impl Member {
     }
 
     fn events_max(&self) -> u32 {
-        let stream = self.stream.as_ref().filter(|_| self.is_durable);
+        let stream = self.stream.as_ref();
         let step =
             stream.map(|stream| stream.joined.elapsed().as_millis() / SLOW_START_DOUBLING_MS);
         step.filter(|step| *step < SLOW_START_STEPS)
@@ -272,28 +244,15 @@ impl Member {
     }
 
     fn claim(&self, events_max: u32) -> ChannelCommand {
-        let name = self.name.clone();
-        let group = self.group.clone();
-        let member = self.id;
-        if self.is_durable {
-            DurableCommand::Claim {
-                name,
-                group,
-                member,
-                received: self.received,
-                confirmed: self.confirmed,
-                events_max,
-            }
-            .into()
-        } else {
-            ChannelCommand::Claim {
-                name,
-                group,
-                member,
-                done: self.done,
-                wants_more: events_max > 0,
-            }
+        DurableCommand::Claim {
+            name: self.name.clone(),
+            group: self.group.clone(),
+            member: self.id,
+            received: self.received,
+            confirmed: self.confirmed,
+            events_max,
         }
+        .into()
     }
 }
 
@@ -310,23 +269,11 @@ fn wire_bytes(event: &ChannelMessage) -> u64 {
 
 impl Drop for Member {
     fn drop(&mut self) {
-        let name = self.name.clone();
-        let group = self.group.clone();
-        let member = self.id;
-        let leave = if self.is_durable {
-            DurableCommand::Leave {
-                name,
-                group,
-                member,
-            }
-            .into()
-        } else {
-            ChannelCommand::Leave {
-                name,
-                group,
-                member,
-            }
+        let leave = DurableCommand::Leave {
+            name: self.name.clone(),
+            group: self.group.clone(),
+            member: self.id,
         };
-        self.channels.submit_surely(self.shard, leave);
+        self.channels.submit_surely(self.shard, leave.into());
     }
 }

@@ -55,7 +55,7 @@ impl Store {
         if let Some(known) = known.as_ref().filter(|known| known.channel != 0) {
             subscription.set_position((known.channel, known.sequence));
         }
-        if !(known.is_some() || is_persistent && channels.keeps_positions()) {
+        if known.is_none() && !is_persistent {
             return Ok((subscription, None));
         }
         let next @ (channel, sequence) = subscription.position();

@@ -71,7 +71,6 @@ pub struct AccessReplica(OnceLock<Cluster>);
 
 impl AccessReplica {
     pub(crate) fn connect(&self, cluster: &Cluster) {
-        cluster.raise_version_early();
         self.0.get_or_init(|| cluster.clone());
     }
 }

@@ -24,8 +24,8 @@ use bytestring::ByteString;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use tokio::sync::oneshot;
+use troupemq_core::replica::Outcome;
 use troupemq_core::replica::access::{AccessCommand, AccessTable, SHARD};
-use troupemq_core::replica::{Outcome, since};
 use troupemq_server::actor::flow::disk_budget::Retention;
 use troupemq_server::actor::flow::memory_room::Need;
 use troupemq_session::auth::built_in::{BuiltInUsers, ROLE, USER};
@@ -374,9 +374,6 @@ impl Admin {
             }
         };
         let plan = in_background(read)?.await.map_err(ApiError::internal)??;
-        plan.users
-            .iter()
-            .try_for_each(|user| self.check_change_is_supported(&user.row.change))?;
         self.check_import_fits(&plan).await?;
         Ok(plan)
     }
@@ -454,13 +451,9 @@ impl Admin {
                 self.stage(import, again).await?;
                 continue;
             }
-            let commit = if self.cluster.cluster_version() >= since::WHOLE_IMPORTS {
-                AccessCommand::CommitWhole {
-                    import,
-                    records: plan.users.len() + plan.roles.len(),
-                }
-            } else {
-                AccessCommand::Commit { import }
+            let commit = AccessCommand::CommitWhole {
+                import,
+                records: plan.users.len() + plan.roles.len(),
             };
             if self.cluster.submit_everywhere(SHARD, commit.into()).await? == Outcome::Done {
                 return Ok(());
