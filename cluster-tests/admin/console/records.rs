@@ -230,9 +230,8 @@ async fn every_node_shows_each_failover_of_release_0_3_0_once() {
     for node in &trio.nodes {
         wait::until_async("the node has the three failovers", SOON, async || {
             let all = Api::of(node).json("management/failovers").await;
-            let old = all["items"].as_array()?.iter();
-            let mut found: Vec<_> = old
-                .filter(|it| it["id"].is_null())
+            let items = all["items"].as_array()?.iter();
+            let mut found: Vec<_> = items
                 .map(|it| (it["node"].as_str().unwrap(), it["cause"].as_str().unwrap()))
                 .collect();
             found.sort_unstable();

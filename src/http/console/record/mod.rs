@@ -66,6 +66,8 @@ pub struct Recorder {
     is_listening: bool,
     is_recording: AtomicBool,
     is_persisting: AtomicBool,
+    /// True until the outage after a previous run is recorded.
+    is_starting: AtomicBool,
     started_ms: u64,
     started_mono_ms: u64,
 }
@@ -97,6 +99,7 @@ impl Recorder {
             is_listening,
             is_recording: AtomicBool::new(false),
             is_persisting: AtomicBool::new(false),
+            is_starting: AtomicBool::new(false),
             started_ms: now.wall_ms,
             started_mono_ms: now.mono_ms,
         });
@@ -107,6 +110,7 @@ impl Recorder {
         // like an outage.
         if let Some(previous) = recorder.restore() {
             context.client().cluster_events().set_previous_run(previous);
+            recorder.is_starting.store(true, Ordering::Release);
             recorder.persist(Some(previous));
         }
         peers::serve(&recorder);

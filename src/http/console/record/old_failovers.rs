@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use troupemq_cluster::{Cluster, MemberStatus};
-use troupemq_core::replica::since;
 use troupemq_server::actor::mailbox::clock;
 use troupemq_server::addon::cluster_events::{self as recorded, Cause, PreviousRun};
 
@@ -49,14 +48,9 @@ impl Failover {
 }
 
 impl Recorder {
-    /// Adds the failovers that this node sees, and ends those whose node is back.
+    /// Ends the failovers whose node is back.
     pub(super) fn update_old_failovers(&self, cluster: &Cluster) {
         let mut old = self.old_failovers.lock();
-        if cluster.cluster_version() < since::CLUSTER_EVENTS {
-            let mut seen = self.context.client().cluster_events().sightings();
-            seen.retain(|it| it.dead_ms.is_some() || it.cause == Cause::Drained);
-            update(&mut old, seen.iter().map(Failover::from).collect());
-        }
         for open in old.iter_mut().filter(|it| it.is_open()) {
             close(open, &cluster.members(), Timestamp(clock::wall_ms()));
         }
@@ -64,7 +58,7 @@ impl Recorder {
 
     /// Adds the time in which this node did not run, unless the cluster records that.
     pub(super) fn add_own_outage(&self, cluster: &Cluster, previous: PreviousRun) {
-        if cluster.cluster_version() >= since::CLUSTER_EVENTS {
+        if !cluster.has_opened_old_data() {
             return;
         }
         let mut outage = recorded::Failover::default();
@@ -84,42 +78,31 @@ impl Recorder {
     }
 }
 
-/// Asks each peer for its old failovers, until it has answered at a time when it adds no more.
+/// Asks each peer for its old failovers, until it has answered.
 pub(super) async fn collect(recorder: Arc<Recorder>) {
     let Some(cluster) = recorder.context.node().cluster() else {
         return;
     };
     let collecting = async {
         let mut collected = BTreeSet::from([cluster.node()]);
-        // It lags by one round, in which the peers apply the new version too.
-        let mut is_final = false;
         loop {
             let mut members = cluster.members();
             members.retain(|it| !collected.contains(&it.id));
-            if is_final && members.is_empty() {
+            // Until the node is ready, it may not know the members.
+            if cluster.has_been_ready() && members.is_empty() {
                 return;
             }
             for peer in members.iter().filter(|it| it.connected) {
                 if let Some(failovers) = recorder.old_failovers_of(peer.id).await {
                     merge(&mut recorder.old_failovers.lock(), failovers);
-                    collected.extend(is_final.then_some(peer.id));
+                    collected.insert(peer.id);
                 }
             }
-            is_final =
-                cluster.has_been_ready() && cluster.cluster_version() >= since::CLUSTER_EVENTS;
             tokio::time::sleep(ASK_EVERY).await;
         }
     };
     let stopping = recorder.context.stopping();
     stopping.run_until_cancelled(collecting).await;
-}
-
-/// Like `merge`, for the present state of this node's own records.
-fn update(known: &mut Vec<Failover>, seen: Vec<Failover>) {
-    let key = |it: &Failover| (it.node.clone(), it.observer.clone(), it.started_at);
-    let replaced: BTreeSet<_> = seen.iter().map(key).collect();
-    known.retain(|it| !replaced.contains(&key(it)));
-    merge(known, seen);
 }
 
 /// Keeps one record of each failover, oldest first. All nodes choose the same one.

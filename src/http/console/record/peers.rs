@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -56,6 +57,8 @@ struct Report {
 struct Records {
     uptime_ms: u64,
     failovers: Vec<Failover>,
+    /// The node may still add its own outage to `failovers`.
+    is_starting: bool,
     samples: Vec<Sample>,
     week: Vec<Step>,
     busiest: Option<Busiest>,
@@ -162,8 +165,10 @@ impl Recorder {
         }
     }
 
+    /// `None` until the peer's list is complete.
     pub(super) async fn old_failovers_of(&self, peer: NodeId) -> Option<Vec<Failover>> {
-        Some(self.ask(peer, &Request::Failovers).await?.failovers)
+        let records = self.ask(peer, &Request::Failovers).await?;
+        (!records.is_starting).then_some(records.failovers)
     }
 
     pub(super) async fn adopt_week(&self) {
@@ -257,7 +262,10 @@ impl Recorder {
             ..Records::default()
         };
         match request {
-            Request::Failovers => records.failovers = self.old_failovers.lock().clone(),
+            Request::Failovers => {
+                records.is_starting = self.is_starting.load(Ordering::Acquire);
+                records.failovers = self.old_failovers.lock().clone();
+            }
             Request::Samples => {
                 records.samples = self.samples.lock().history().iter().cloned().collect()
             }

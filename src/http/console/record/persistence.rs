@@ -2,6 +2,7 @@
 //! charts while it runs.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use troupemq_cluster::Cluster;
@@ -80,6 +81,7 @@ pub(super) async fn run(recorder: Arc<Recorder>, previous: Option<PreviousRun>) 
         ready(cluster).await;
         if let Some(previous) = previous {
             recorder.add_own_outage(cluster, previous);
+            recorder.is_starting.store(false, Ordering::Release);
         }
         recorder.adopt_samples().await;
     };

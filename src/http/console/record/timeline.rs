@@ -1,7 +1,7 @@
 //! The failover timeline, as the API shows it.
 //!
 //! Its entries come from the cluster's replicated record. A node adds others only where there can
-//! be no such record: before cluster version 9, and while it reaches no majority.
+//! be no such record: for the time before cluster version 9, and while it reaches no majority.
 
 use std::collections::BTreeMap;
 

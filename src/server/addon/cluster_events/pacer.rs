@@ -29,7 +29,6 @@ impl Pacer {
             dropped,
             store::checkpoint(cluster, CHANGES).revision,
             cluster.incarnation(),
-            cluster.cluster_version().into(),
             cluster.is_draining().into(),
         ]);
         let peers = self.peers.iter();

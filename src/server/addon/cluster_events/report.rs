@@ -152,6 +152,8 @@ impl Report<'_> {
         let known = Member {
             name: member.name.clone(),
             incarnation: member.incarnation,
+            // The record does not report an end from before it began.
+            has_ended: self.record.head.reporter.is_none() && !member.alive,
             witnessed_ms: self.facts.view.now_ms,
             ..Member::default()
         };

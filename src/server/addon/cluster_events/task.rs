@@ -17,7 +17,7 @@ use super::store::{self, HEAD, SHARD, Write};
 use crate::actor::mailbox::clock;
 use crate::cluster::Cluster;
 use crate::internal_client::InternalClient;
-use crate::replica::{Incarnation, Outcome, since};
+use crate::replica::{Incarnation, Outcome};
 use crate::telemetry::{AddonCounter, Metrics};
 
 /// The resolution of the timeline.
@@ -126,7 +126,7 @@ impl Task<'_> {
         self.writes.retain(|write| !write.is_finished());
         let is_due = self.noticed != Some(cluster.incarnation())
             || view.mono_ms / WRITE_EVERY_MS != self.written_ms / WRITE_EVERY_MS;
-        self.is_behind = cluster.cluster_version() >= since::CLUSTER_EVENTS;
+        self.is_behind = true;
         if !is_due || !self.writes.is_empty() || !can_write(cluster) || cluster.is_stale() {
             return;
         }
@@ -167,10 +167,11 @@ impl Task<'_> {
         }
         let mut write = Write::default();
         write.put(&name, &notice)?;
-        // The last node that stops has no majority with which to store that.
+        // The last node that stops has no majority with which to store that. A node of a release
+        // without the record has stored no notice either.
         if let Some((previous, at_ms)) = previous.zip(previous_ms)
             && previous.has_stopped
-            && previous.incarnation == stored.incarnation
+            && (previous.incarnation == stored.incarnation || stored == Notice::default())
         {
             let name = store::stop_name(view.own);
             let incarnation = previous.incarnation;
@@ -284,8 +285,7 @@ fn log(event: &Event) {
 }
 
 fn can_write(cluster: &Cluster) -> bool {
-    cluster.cluster_version() >= since::CLUSTER_EVENTS
-        && cluster.is_registered()
+    cluster.is_registered()
         && !cluster.has_ended(cluster.node(), cluster.incarnation())
         && cluster.reaches_majority()
 }
