@@ -550,6 +550,12 @@ impl Cluster {
             .map_or(0, |transport| transport.version(node))
     }
 
+    /// Whether this process has completed a handshake with the peer.
+    #[doc(hidden)]
+    pub fn has_met(&self, node: NodeId) -> bool {
+        self.peer_protocol(node) > 0
+    }
+
     /// Changes when the message link to a peer reconnects. Messages sent before that may be lost.
     pub fn link_epoch(&self, node: NodeId) -> u64 {
         self.inner

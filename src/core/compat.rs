@@ -9,6 +9,7 @@ use crate::queue::{Dispatcher, PrefetchWindow, ReserveRequest, SharedQueueView};
 use crate::replica::access::AccessCommand;
 use crate::replica::backup::Restore;
 use crate::replica::channel::{ChannelCommand, ChannelKey, DurableCommand, MessageRead};
+use crate::replica::command::{ConnectCommand, TakeOver};
 use crate::replica::consumer::{Checkpoint, ConsumerCommand};
 use crate::replica::retained_cursor::RetainedPage;
 use crate::replica::{Command, ConnectionRef, QueueRead, ShardId, State, StoredRecords, since};
@@ -93,6 +94,36 @@ impl Command {
     pub const BYTE_LIMITS_SINCE: u16 = since::BYTE_LIMITS;
     #[doc(hidden)]
     pub const DISCARD_SINCE: u16 = since::DISCARD;
+
+    /// Builds the connect command for a client with send window `window`, at cluster version
+    /// `level`.
+    ///
+    /// A window that this version cannot store is taken to be `IN_FLIGHT_MAX`. Before version 3, a
+    /// lost connection is reported as taken over.
+    pub fn connect(connect: impl Into<Arc<ConnectCommand>>, window: usize, level: u16) -> Self {
+        let mut connect = connect.into();
+        if let TakeOver::Lost(connection) = connect.take_over
+            && level < since::LOST_CONNECTIONS
+        {
+            Arc::make_mut(&mut connect).take_over = TakeOver::Settled(Some(connection));
+        }
+        if u16::try_from(window).is_ok_and(|window| level >= Self::window_since(window)) {
+            Self::connect_within(connect, window)
+        } else {
+            Self::Connect(connect)
+        }
+    }
+
+    /// Makes the command's lifecycle events bypass the outbox, if cluster version `level` supports
+    /// that. Use it only when they have no subscribers.
+    #[must_use]
+    pub fn bypassing_outbox(self, level: u16) -> Self {
+        if level >= since::OUTBOX_BYPASS {
+            Self::Unheard(Box::new(self))
+        } else {
+            self
+        }
+    }
 
     #[doc(hidden)]
     #[inline]

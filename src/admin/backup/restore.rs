@@ -227,7 +227,7 @@ impl<S: Source> Restorer<'_, S> {
             if let Some(connection) =
                 self.read(client, |state| state.connection_identity(client, |_| true))?
             {
-                let kick = connection.guard(kick, self.job.cluster.cluster_version());
+                let kick = connection.guard(kick);
                 self.job
                     .submit(self.job.node.shard_of(client), &kick, false)
                     .await?;

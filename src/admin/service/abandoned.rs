@@ -162,7 +162,7 @@ impl Admin {
             client: client.clone(),
             connected_at_ms: session.facts.connected_at_ms,
         };
-        let command = self.guard(&session.connection, remove);
+        let command = session.connection.guard(remove);
         let started = Instant::now();
         let outcome = loop {
             match self.cluster.submit(shard, command.clone()).await {

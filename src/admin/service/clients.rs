@@ -518,9 +518,7 @@ impl Admin {
                 reason_code: ReasonCode::AdministrativeAction as u8,
                 will,
             };
-            self.cluster
-                .submit(shard, self.guard(&connection, kick))
-                .await?;
+            self.cluster.submit(shard, connection.guard(kick)).await?;
         }
         Ok(())
     }
@@ -533,7 +531,7 @@ impl Admin {
             reason_code: ReasonCode::AdministrativeAction as u8,
             will,
         };
-        let command = self.guard(&self.session_identity(id)?, command);
+        let command = self.session_identity(id)?.guard(command);
         let forgotten = self.forget_login(&session.facts).await;
         self.cluster.submit(self.node.shard_of(id), command).await?;
         forgotten
@@ -545,11 +543,6 @@ impl Admin {
             state.identity(Subject::Session(id.into()))
         })?
         .ok_or_else(|| ApiError::not_found(id))
-    }
-
-    /// See `Identity::guard`.
-    pub(super) fn guard(&self, identity: &Identity, command: impl Into<Command>) -> Command {
-        identity.guard(command, self.cluster.cluster_version())
     }
 }
 

@@ -203,11 +203,7 @@ impl Admin {
                 }
                 .into(),
             };
-            if self
-                .cluster
-                .submit(shard, self.guard(identity, command))
-                .await?
-                != replica::Outcome::Stale
+            if self.cluster.submit(shard, identity.guard(command)).await? != replica::Outcome::Stale
             {
                 removed += count;
             }

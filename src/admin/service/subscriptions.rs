@@ -144,7 +144,7 @@ impl Admin {
         };
         match self
             .cluster
-            .submit_everywhere(self.node.shard_of(id), self.guard(&session, command))
+            .submit_everywhere(self.node.shard_of(id), session.guard(command))
             .await?
         {
             Outcome::Subscribed(_) => Ok(view),
@@ -205,7 +205,7 @@ impl Admin {
         };
         match self
             .cluster
-            .submit_everywhere(self.node.shard_of(id), self.guard(&session, command))
+            .submit_everywhere(self.node.shard_of(id), session.guard(command))
             .await?
         {
             Outcome::Unsubscribed(existed) if existed == [true] => Ok(()),

@@ -5,6 +5,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::since;
+
 /// The content of the last `Extension::Configure`, or all 0. The order of the fields is part of the
 /// data format.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -18,6 +20,11 @@ impl Rules {
     /// Whether a feature of `since` from version 9 on applies.
     pub(crate) fn has(self, since: u16) -> bool {
         self.version >= since
+    }
+
+    /// Whether each new session, connection and shared queue gets a higher number.
+    pub(crate) fn has_identities(self) -> bool {
+        self.has(since::IDENTITIES)
     }
 
     /// The value of the record, which older releases must not find.

@@ -23,7 +23,7 @@ use crate::mqtt::{Message, QoS, SubscriptionIds};
 use crate::replica::backup::{Restore, Step};
 use crate::replica::consumer::{self, ConsumerAction, Declaration};
 use crate::replica::session::QueueEntry;
-use crate::replica::{Command, Outcome, since};
+use crate::replica::{Command, Outcome};
 use crate::signal::DropReason;
 
 /// Follows the connector's name in that of the second consumer. It is part of the data format.
@@ -230,9 +230,7 @@ impl Runner<'_> {
     /// Prepares the queue, and returns the messages that an interrupted move may have copied.
     async fn open_dead_letters(&self, queue: &str) -> Option<HashSet<DeliveryId>> {
         self.declare_dead_letters(queue).await?;
-        if self.cluster.cluster_version() >= since::CHECKPOINTS
-            && !durable::set_expiry(self.cluster, queue, self.spec.keep_expired).await
-        {
+        if !durable::set_expiry(self.cluster, queue, self.spec.keep_expired).await {
             return None;
         }
         let shard = durable::shard_of(self.cluster, queue);

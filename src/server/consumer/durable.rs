@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytestring::ByteString;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::dead_letters::Moves;
@@ -21,7 +21,7 @@ use crate::cluster::{Cluster, SubmitError};
 use crate::internal_client::InternalClient;
 use crate::mqtt::topic_filter;
 use crate::replica::consumer::{self, ConsumerAction, ConsumerCommand, ConsumerState, Declaration};
-use crate::replica::{Command, Outcome, ShardId, since};
+use crate::replica::{Command, Outcome, ShardId};
 use crate::signal::removal::RemovalReason;
 
 const NAME_BYTES_MAX: usize = 512;
@@ -31,8 +31,6 @@ const QUEUE_BYTES_MAX: u64 = 4 << 30;
 const SOON: Duration = Duration::from_millis(20);
 /// Interval between checks of the declaration and the leadership.
 const INTERVAL: Duration = Duration::from_millis(500);
-/// How long a starting node waits for the cluster version to support consumers.
-const OLD_RELEASE_WAIT: Duration = Duration::from_secs(3);
 /// How long a stopping consumer waits for its current write.
 const STOP_WAIT: Duration = Duration::from_secs(5);
 
@@ -298,14 +296,15 @@ impl Task {
         let Some(cluster) = node.cluster() else {
             return;
         };
-        let Some(has_set_expiry) = self
+        let declared = self
             .control
             .stop
-            .run_until_cancelled(self.declare(cluster, hold))
-            .await
-        else {
+            .run_until_cancelled(self.declare(cluster))
+            .await;
+        drop(hold);
+        if declared.is_none() {
             return;
-        };
+        }
         self.control.declared.cancel();
         let shard = shard_of(cluster, &self.spec.name);
         let should_run = || cluster.leads(shard) && !cluster.is_stale() && cluster.has_caught_up();
@@ -350,36 +349,20 @@ impl Task {
         };
         tokio::select! {
             () = running => {}
-            () = self.maintain(cluster, has_set_expiry) => {}
+            () = self.maintain(cluster) => {}
         }
     }
 
-    /// Returns whether `keep_expired` is in effect too.
-    async fn declare(&self, cluster: &Cluster, mut hold: Option<StartHold>) -> bool {
-        cluster.raise_version_early();
-        let mut old_since = None;
-        let mut is_reported = false;
+    async fn declare(&self, cluster: &Cluster) {
         loop {
-            if cluster.is_ready() && cluster.cluster_version() >= since::CONSUMERS {
-                let can_set_expiry = cluster.cluster_version() >= since::CHECKPOINTS;
+            if cluster.is_ready() {
                 let is_known = read(cluster, &self.spec.name)
                     .is_some_and(|queue| queue.declaration == self.declaration);
-                if (!can_set_expiry
-                    || set_expiry(cluster, &self.spec.name, self.spec.keep_expired).await)
+                if set_expiry(cluster, &self.spec.name, self.spec.keep_expired).await
                     && (is_known || self.submit_declaration(cluster).await)
                 {
-                    return can_set_expiry;
+                    return;
                 }
-            } else if cluster.is_ready()
-                && old_since.get_or_insert_with(Instant::now).elapsed() > OLD_RELEASE_WAIT
-                && !is_reported
-            {
-                // A node of an older release may stay for a long time, so serve clients meanwhile.
-                drop(hold.take());
-                self.reporter.failing(
-                    "no messages are queued for the connector until all nodes are upgraded",
-                );
-                is_reported = true;
             }
             sleep(SOON).await;
         }
@@ -396,7 +379,7 @@ impl Task {
     }
 
     /// Keeps the declaration in line with the configuration. Ends when a retired consumer is gone.
-    async fn maintain(&self, cluster: &Cluster, mut has_set_expiry: bool) {
+    async fn maintain(&self, cluster: &Cluster) {
         let name = self.spec.name.as_str();
         let mut has_removed_filters = false;
         let mut differs = false;
@@ -404,10 +387,6 @@ impl Task {
             sleep(INTERVAL).await;
             if !cluster.is_ready() {
                 continue;
-            }
-            // Only once, so that nodes with different settings do not change it in turn.
-            if !has_set_expiry && cluster.cluster_version() >= since::CHECKPOINTS {
-                has_set_expiry = set_expiry(cluster, &self.spec.name, self.spec.keep_expired).await;
             }
             let queue = read(cluster, name);
             if self.control.is_retired.load(Ordering::Acquire) {

@@ -4,7 +4,6 @@
 use crate::mqtt::codec::has_discouraged;
 use crate::replica::command::QueueStep;
 use crate::replica::consumer::{ConsumerAction, ConsumerCommand};
-use crate::replica::since;
 use crate::signal::DropReason;
 
 /// A longer detail on `$dropped` is cut.
@@ -54,14 +53,13 @@ impl Finished {
         self,
         name: &str,
         epoch: u64,
-        cluster_version: u16,
     ) -> impl Iterator<Item = ConsumerCommand> {
         self.0.into_iter().map(move |Part { steps, detail }| {
             let command = ConsumerCommand {
                 name: name.into(),
                 action: ConsumerAction::Acknowledge { epoch, steps },
             };
-            match detail.filter(|_| cluster_version >= since::DROP_DETAILS) {
+            match detail {
                 Some(detail) => command.with_drop_detail(&detail),
                 None => command,
             }
@@ -90,32 +88,31 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_drop_has_its_own_detail_once_the_cluster_version_allows_it() {
-        let commands = |version| {
-            let mut finished = Finished::default();
-            finished.push(1, QueueStep::Completed);
-            for (position, detail) in [(2, "a"), (3, "a"), (4, "b")] {
-                finished.refuse(position, DropReason::InternalError, detail);
-            }
-            finished.push(5, QueueStep::Completed);
-            assert_eq!(finished.len(), 5);
-            let shown = finished.into_commands("sink", 1, version).map(|command| {
-                let ConsumerAction::Acknowledge { steps, .. } = command.action else {
-                    panic!("no acknowledgement")
-                };
-                format!(
-                    "{} {:?}",
-                    command.name,
-                    steps
-                        .iter()
-                        .map(|(position, _)| position)
-                        .collect::<Vec<_>>()
-                )
-            });
-            shown.collect::<Vec<_>>()
-        };
-        assert_eq!(commands(7), ["sink\0a [1, 2, 3]", "sink\0b [4, 5]"]);
-        assert_eq!(commands(6), ["sink [1, 2, 3]", "sink [4, 5]"]);
+    fn each_drop_has_its_own_detail() {
+        let mut finished = Finished::default();
+        finished.push(1, QueueStep::Completed);
+        for (position, detail) in [(2, "a"), (3, "a"), (4, "b")] {
+            finished.refuse(position, DropReason::InternalError, detail);
+        }
+        finished.push(5, QueueStep::Completed);
+        assert_eq!(finished.len(), 5);
+        let shown = finished.into_commands("sink", 1).map(|command| {
+            let ConsumerAction::Acknowledge { steps, .. } = command.action else {
+                panic!("no acknowledgement")
+            };
+            format!(
+                "{} {:?}",
+                command.name,
+                steps
+                    .iter()
+                    .map(|(position, _)| position)
+                    .collect::<Vec<_>>()
+            )
+        });
+        assert_eq!(
+            shown.collect::<Vec<_>>(),
+            ["sink\0a [1, 2, 3]", "sink\0b [4, 5]"]
+        );
     }
 
     #[test]

@@ -19,7 +19,7 @@ use crate::cluster::Cluster;
 use crate::internal_client::InternalClient;
 use crate::mqtt::{Message, SubscriptionFilter};
 use crate::replica::command::{SubscriptionRecord, TakeOver};
-use crate::replica::{Command, ConnectCommand, ConnectionRef, Outcome, ShardId, consumer, since};
+use crate::replica::{Command, ConnectCommand, ConnectionRef, Outcome, ShardId, consumer};
 
 /// Why a live subscription was not made.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -122,10 +122,6 @@ impl InternalClient {
             .cluster()
             .filter(|cluster| cluster.accepts_clients())
             .ok_or(SubscribeError::Unavailable)?;
-        if cluster.cluster_version() < since::CONSUMERS {
-            cluster.raise_version_early();
-            return Err(SubscribeError::OldRelease);
-        }
         let (subscription, pending) = self.add_subscriber(cluster, filters, limits);
         for in_effect in pending {
             if !in_effect.await {

@@ -501,7 +501,7 @@ impl Runner<'_> {
     }
 
     pub(super) fn submit_steps(&self, epoch: u64, steps: Finished) -> Vec<Submitted> {
-        let commands = steps.into_commands(&self.spec.name, epoch, self.cluster.cluster_version());
+        let commands = steps.into_commands(&self.spec.name, epoch);
         commands.map(|command| self.submit(command)).collect()
     }
 

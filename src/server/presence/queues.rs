@@ -30,7 +30,7 @@ use crate::mqtt::{GroupId, Message, QoS, SubscriptionIds};
 use crate::replica::command::TakeCommand;
 use crate::replica::consumer::{self, Checkpoint};
 use crate::replica::presence_read::Start;
-use crate::replica::{Command, Outcome, Position, ShardId, State, Target, since};
+use crate::replica::{Command, Outcome, Position, ShardId, State, Target};
 use crate::routing::ClientMatch;
 use crate::signal::presence_topic::{Clients, clients_of};
 use crate::telemetry::RateLimited;
@@ -198,7 +198,6 @@ impl Leader<'_> {
                     .get(index)
                     .copied()
                     .map_or(Start::Resume, Start::After),
-                None if self.cluster.cluster_version() < since::CHECKPOINTS => Start::Resume,
                 None => Start::Snapshot,
             };
             place.insert(Fed {
@@ -228,7 +227,7 @@ impl Leader<'_> {
             .collect();
         let is_due = !positions.keys().eq(self.saved.keys())
             || (positions != self.saved && self.saved_at.elapsed() >= SAVE_INTERVAL);
-        if is_due && self.cluster.cluster_version() >= since::CHECKPOINTS {
+        if is_due {
             let revision = self.read(|state| state.checkpoint(CHECKPOINT).revision)? + 1;
             let checkpoint = Checkpoint {
                 revision,

@@ -211,7 +211,7 @@ impl Admin {
         };
         if matches!(
             self.cluster
-                .submit_everywhere(shard, self.guard(&session, command))
+                .submit_everywhere(shard, session.guard(command))
                 .await?,
             Outcome::Unsubscribed(_)
         ) {

@@ -8,7 +8,6 @@ use crate::mqtt::{GroupId, ReasonCode};
 use crate::replica::command::{Command, CommandOption};
 use crate::replica::event::Outcome;
 use crate::replica::queues::QueueHead;
-use crate::replica::since;
 use crate::replica::state::State;
 
 /// An event in the `Lifetime` of a session.
@@ -52,7 +51,7 @@ impl State {
         change: SessionChange,
     ) {
         self.note_session_change(client, change);
-        if self.rules.has(since::IDENTITIES)
+        if self.rules.has_identities()
             && let Some(stored) = self.sessions.table.stored_mut(client)
         {
             if change == SessionChange::Created {
@@ -67,9 +66,7 @@ impl State {
 
     /// Creates the queue of a shared subscription, unless it has one.
     pub(super) fn ensure_group(&mut self, scope: &Scope, id: &GroupId, head: &QueueHead) {
-        if self.groups.create_if_missing(id, head, &mut self.dirty)
-            && self.rules.has(since::IDENTITIES)
-        {
+        if self.groups.create_if_missing(id, head, &mut self.dirty) && self.rules.has_identities() {
             self.groups.ensure_epoch(id, scope.index, &mut self.dirty);
         }
     }

@@ -45,7 +45,7 @@ fn check(subject: &Subject, create: impl Fn(&mut Bench), command: &Command) {
             .state
             .identity(subject.clone())
             .unwrap()
-            .guard(command.clone(), IDENTITIES)
+            .guard(command.clone())
     };
     // The first record is the head, which every entry changes.
     let records = |bench: &Bench| bench.state.records().skip(1).collect::<Vec<_>>();
@@ -156,7 +156,7 @@ fn a_message_reaches_a_resumed_session_but_not_the_next_one() {
         newest_session: bench.index,
         is_burst: false,
     }
-    .append_to(&mut targets, IDENTITIES);
+    .append_to(&mut targets);
     let late = Command::Enqueue {
         message: message("t"),
         targets,
@@ -173,15 +173,11 @@ fn a_message_reaches_a_resumed_session_but_not_the_next_one() {
 }
 
 #[test]
-fn the_encodings_never_change_and_an_older_cluster_gets_none() {
+fn the_encodings_never_change() {
     let identity = Identity {
         subject: Subject::Connection("c".into()),
         number: 7,
     };
-    assert_eq!(
-        identity.guard(Command::no_op(), IDENTITIES - 1),
-        Command::no_op()
-    );
     let with = Extension::With {
         options: vec![CommandOption::OnlyFor(identity)],
         command: Box::new(Command::no_op()),
@@ -189,13 +185,11 @@ fn the_encodings_never_change_and_an_older_cluster_gets_none() {
     assert_eq!(encode(&with), [1, 12, 1, 0, 1, 1, b'c', 7, 14, 0, 0]);
 
     let mut targets = Vec::new();
-    for version in [IDENTITIES - 1, IDENTITIES] {
-        RoutingOptions {
-            newest_session: 7,
-            is_burst: true,
-        }
-        .append_to(&mut targets, version);
+    RoutingOptions {
+        newest_session: 7,
+        is_burst: true,
     }
+    .append_to(&mut targets);
     assert_eq!(encode(&targets), [1, 1, 0, 0, 0, 1, 2, 0, 7, 0]);
 
     let lifetime = Lifetime {

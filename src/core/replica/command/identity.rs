@@ -10,7 +10,6 @@ use super::{Command, CommandOption, Extension};
 use crate::mqtt::GroupId;
 use crate::replica::channel::ChannelKey;
 use crate::replica::records::QueueOwner;
-use crate::replica::since;
 
 /// A name that can be used again. The order of the variants is part of the disk and wire format.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,12 +43,8 @@ pub struct Identity {
 }
 
 impl Identity {
-    /// Makes the command's outcome `Stale` if the name has a later holder by then. An older cluster
-    /// version gets the plain command.
-    pub fn guard(&self, command: impl Into<Command>, cluster_version: u16) -> Command {
-        if cluster_version < since::IDENTITIES {
-            return command.into();
-        }
+    /// Makes the command's outcome `Stale` if the name has a later holder by then.
+    pub fn guard(&self, command: impl Into<Command>) -> Command {
         Extension::With {
             options: vec![CommandOption::OnlyFor(self.clone())],
             command: Box::new(command.into()),

@@ -339,7 +339,7 @@ impl Command {
         }
     }
 
-    fn window_since(window: u16) -> u16 {
+    pub(crate) fn window_since(window: u16) -> u16 {
         if usize::from(window) > IN_FLIGHT_MAX {
             since::LARGE_WINDOWS
         } else {
@@ -347,36 +347,15 @@ impl Command {
         }
     }
 
-    /// Builds the connect command for a client with send window `window`, at cluster version
-    /// `level`.
-    ///
-    /// A window that this version cannot store is taken to be `IN_FLIGHT_MAX`. Before version 3, a
-    /// lost connection is reported as taken over.
-    pub fn connect(connect: impl Into<Arc<ConnectCommand>>, window: usize, level: u16) -> Self {
-        let mut connect = connect.into();
-        if let TakeOver::Lost(connection) = connect.take_over
-            && level < since::LOST_CONNECTIONS
-        {
-            Arc::make_mut(&mut connect).take_over = TakeOver::Settled(Some(connection));
-        }
+    /// Builds the connect command for a client with send window `window`. A window beyond `u16` is
+    /// taken to be `IN_FLIGHT_MAX`.
+    #[doc(hidden)]
+    pub fn connect_within(connect: Arc<ConnectCommand>, window: usize) -> Self {
         match u16::try_from(window) {
-            Ok(window)
-                if usize::from(window) != IN_FLIGHT_MAX && level >= Self::window_since(window) =>
-            {
+            Ok(window) if usize::from(window) != IN_FLIGHT_MAX => {
                 Self::ConnectWithin { connect, window }
             }
             _ => Self::Connect(connect),
-        }
-    }
-
-    /// Makes the command's lifecycle events bypass the outbox, if cluster version `level` supports
-    /// that. Use it only when they have no subscribers.
-    #[must_use]
-    pub fn bypassing_outbox(self, level: u16) -> Self {
-        if level >= since::OUTBOX_BYPASS {
-            Self::Unheard(Box::new(self))
-        } else {
-            self
         }
     }
 

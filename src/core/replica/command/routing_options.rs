@@ -9,7 +9,6 @@ use bytestring::ByteString;
 
 use super::Target;
 use crate::mqtt::{QoS, SubscriptionIds};
-use crate::replica::since;
 
 /// What the routing node knew about a message and its targets in one shard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -27,11 +26,8 @@ impl RoutingOptions {
         is_burst: false,
     };
 
-    /// Adds the options to a complete list of targets, if the cluster version supports them.
-    pub fn append_to(self, targets: &mut Vec<Target>, cluster_version: u16) {
-        if cluster_version < since::IDENTITIES {
-            return;
-        }
+    /// Adds the options to a complete list of targets.
+    pub fn append_to(self, targets: &mut Vec<Target>) {
         let half = |bits: u64| u32::try_from(bits & u64::from(u32::MAX)).unwrap_or(u32::MAX);
         let halves = [half(self.newest_session >> 32), half(self.newest_session)];
         targets.push(Target::Session {

@@ -362,7 +362,7 @@ impl State {
                     owner: owner.clone(),
                 };
                 let identity = self.identity(owner.clone().into())?;
-                Some(identity.guard(drop, self.rules.version))
+                Some(identity.guard(drop))
             })
             .collect()
     }

@@ -273,11 +273,15 @@ impl State {
             let messages = seqs.len() as u64;
             let epoch = self.epoch_of(&owner);
             let is_consumer = matches!(&owner, QueueOwner::Session(client) if is_internal(client));
-            // A connector's queue is identified by its epoch in all its commands.
-            let identity = self.identity(owner.clone().into()).filter(|_| !is_consumer);
+            // A connector's queue is identified by its epoch in all its commands. So is every
+            // queue while this replica replays an old log, in which a successor gets no new number.
+            let is_identified = !is_consumer && self.rules.has_identities();
+            let identity = self
+                .identity(owner.clone().into())
+                .filter(|_| is_identified);
             let discard = Extension::DiscardDamaged { owner, epoch, seqs };
             let command = match identity {
-                Some(identity) => identity.guard(discard, self.rules.version),
+                Some(identity) => identity.guard(discard),
                 None => discard.into(),
             };
             (command, messages)

@@ -54,7 +54,7 @@ impl Channels {
         channel: &Identity,
         command: ChannelCommand,
     ) -> Result<ChannelOutcome> {
-        let command = channel.guard(command, self.cluster()?.cluster_version());
+        let command = channel.guard(command);
         self.submit_command(shard, command, None).await
     }
 

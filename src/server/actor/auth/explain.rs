@@ -27,8 +27,6 @@ pub const PREFIX_REQUIRED: &str =
     "the login gets no prefix, and its user is not in users-without-prefix";
 pub(crate) const PREFIX_REQUIRED_BY_PEER: &str =
     "the login gets no prefix, and its user is not in the users-without-prefix of another node";
-pub const MOUNT_POINTS_NEED_UPGRADE: &str =
-    "mount points are not available until all nodes are upgraded";
 pub(crate) const AT_LIMIT: &str = "the node has reached restrictions/max-connections";
 pub(crate) const FOREIGN_SESSION: &str = "the client id has a session of another user";
 
@@ -55,7 +53,6 @@ pub fn cause_of(reason: &str) -> Option<RefusalCause> {
         AUTHORIZATION_UNAVAILABLE => RefusalCause::AuthorizationUnavailable,
         NO_MOUNT_POINT | NO_MOUNT_POINT_ON_NODE => RefusalCause::NoMountPoint,
         MOUNT_POINT_FULL => RefusalCause::MountPointFull,
-        MOUNT_POINTS_NEED_UPGRADE => RefusalCause::MountPointsNeedUpgrade,
         PREFIX_REQUIRED | PREFIX_REQUIRED_BY_PEER => RefusalCause::PrefixRequired,
         AT_LIMIT => RefusalCause::NodeFull,
         BUSY => RefusalCause::Unavailable,

@@ -17,7 +17,7 @@ use tokio::sync::{Semaphore, oneshot};
 
 use super::ServerContext;
 use crate::cluster::{PeerMessage, random};
-use crate::replica::{NodeId, since};
+use crate::replica::NodeId;
 
 /// The most requests that a node serves at once.
 const SERVING_MAX: usize = 65_536;
@@ -170,9 +170,6 @@ impl ServerContext {
             .cluster()
             .filter(|cluster| cluster.is_connected_to(peer))
             .ok_or(CallError::Unreachable)?;
-        if cluster.peer_protocol(peer) < since::CALLS {
-            return Err(CallError::OldRelease);
-        }
         let call = PeerMessage::Call {
             service: ByteString::from_static(service),
             ticket,

@@ -373,11 +373,10 @@ impl ServerContext {
     /// much of the cost of a connect storm. This is safe because a SUBACK waits until every node
     /// has applied the subscription (`cluster::visibility`).
     pub fn skip_unneeded_outbox(&self, command: Command) -> Command {
-        match self.cluster() {
-            Some(cluster) if !self.routing.has_dollar_filters() && self.knows_subscriptions() => {
-                command.bypassing_outbox(cluster.cluster_version())
-            }
-            _ => command,
+        if !self.routing.has_dollar_filters() && self.knows_subscriptions() {
+            Command::Unheard(Box::new(command))
+        } else {
+            command
         }
     }
 

@@ -15,7 +15,7 @@ use crate::actor::findings::{Incident, Kind};
 use crate::actor::mailbox::clock;
 use crate::cluster::SubmitError;
 use crate::mqtt::Message;
-use crate::replica::{Extension, ShardId, State, since};
+use crate::replica::{Extension, ShardId, State};
 use crate::signal::ConnectionFacts;
 use crate::telemetry::RateLimited;
 
@@ -45,10 +45,7 @@ impl ServerContext {
     /// Call it after adding a ban. The leaders would notice that only within a second.
     #[doc(hidden)]
     pub async fn check_all_wills(&self) -> Result<(), SubmitError> {
-        let Some(cluster) = self
-            .cluster()
-            .filter(|it| it.cluster_version() >= since::WITHDRAWALS)
-        else {
+        let Some(cluster) = self.cluster() else {
             return Ok(());
         };
         let submitted: Vec<_> = (0..cluster.shards())

@@ -272,7 +272,7 @@ impl ServerContext {
             client: facts.client_id.clone(),
             connected_at_ms: facts.connected_at_ms,
         };
-        let command = will.connection.guard(cancel, cluster.cluster_version());
+        let command = will.connection.guard(cancel);
         cluster
             .submit(self.shard_of(&facts.client_id), command)
             .await

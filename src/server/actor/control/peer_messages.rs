@@ -23,9 +23,7 @@ pub(super) fn handle(
     sessions: &[u64],
 ) {
     match message {
-        PeerMessage::Publish { message } => {
-            routed_sessions::deliver(node, from, &message, sessions)
-        }
+        PeerMessage::Publish { message } => routed_sessions::deliver(node, &message, sessions),
         PeerMessage::Numbered {
             position,
             incarnation,

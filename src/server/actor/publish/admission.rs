@@ -22,8 +22,7 @@ use crate::actor::flow::receiver_window::Wait;
 use crate::cluster::Cluster;
 use crate::mqtt::packet::PacketId;
 use crate::mqtt::{Message, QoS, ReasonCode};
-use crate::replica::large_payload::INLINE_BYTES_MAX;
-use crate::replica::{ShardId, State, consumer, since};
+use crate::replica::{ShardId, State, consumer};
 use crate::routing::Matches;
 use crate::signal::shortage::Shortage;
 
@@ -411,13 +410,7 @@ fn reserve<'a>(
         queues > 0
     };
     if queues > 0 || via_outbox || is_stored {
-        let is_shared = cluster.cluster_version() >= since::SHARED_PAYLOADS
-            || message.payload.len() > INLINE_BYTES_MAX;
-        let in_queues = if is_shared {
-            queues.min(u64::from(cluster.shards()))
-        } else {
-            queues
-        };
+        let in_queues = queues.min(u64::from(cluster.shards()));
         let copies = in_queues + u64::from(is_retained) + u64::from(via_outbox);
         let bytes = (message.size_bytes() as u64)
             .saturating_mul(WRITES * copies)

@@ -22,7 +22,7 @@ use crate::cluster::{Cluster, PeerMessage, StreamPosition, SubmitError, random};
 use crate::mqtt::{Message, QoS, ReasonCode, SubscriptionIds};
 use crate::replica::event::Outcome;
 use crate::replica::large_payload::INLINE_BYTES_MAX;
-use crate::replica::{Command, Incarnation, NodeId, ShardId, since};
+use crate::replica::{Command, Incarnation, NodeId, ShardId};
 use crate::routing::{ClientRoute, Matches};
 use crate::signal::{DropReason, Receiver};
 
@@ -55,8 +55,7 @@ pub(super) fn send(
     message: &Arc<Message>,
     matches: &Matches,
 ) -> Option<Acknowledged> {
-    let is_numbered =
-        message.qos != QoS::AtMostOnce && cluster.peer_protocol(peer) >= since::NUMBERED_MESSAGES;
+    let is_numbered = message.qos != QoS::AtMostOnce && cluster.has_met(peer);
     if is_numbered
         && let (receivers, incarnation) = receivers_on(peer, message, matches)
         && receivers.iter().any(|(_, qos)| *qos != QoS::AtMostOnce)
@@ -217,7 +216,7 @@ pub(crate) fn receive(
     let streams = node.peer_streams.of(peer);
     let mut from = streams.from.lock();
     if from.messages.take(position) {
-        routed_sessions::deliver(node, peer, message, sessions);
+        routed_sessions::deliver(node, message, sessions);
     }
     if std::mem::replace(&mut from.is_acknowledging, true) {
         return;
@@ -345,7 +344,7 @@ fn disconnect_receivers(
             state.connection_identity(client, |it| it.node == peer)
         });
         if let Some(identity) = on_peer.flatten() {
-            let _ = cluster.submit_nowait(*shard, identity.guard(kick, cluster.cluster_version()));
+            let _ = cluster.submit_nowait(*shard, identity.guard(kick));
         }
     }
     clients.is_empty()

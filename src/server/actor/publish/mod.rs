@@ -387,12 +387,7 @@ pub fn session_target(message: &Message, found: &ClientMatch) -> Option<Target> 
 }
 
 /// Completes a message's targets in one shard, so that no successor of a matched session gets it.
-fn add_options(
-    (shard, targets): (ShardId, &mut Vec<Target>),
-    matches: &Matches,
-    is_burst: bool,
-    cluster: &Cluster,
-) {
+fn add_options((shard, targets): (ShardId, &mut Vec<Target>), matches: &Matches, is_burst: bool) {
     let routes = matches.clients.iter().map(|found| &found.route);
     let newest = routes
         .filter(|route| route.shard == shard.0)
@@ -403,7 +398,7 @@ fn add_options(
             newest_session: newest.unwrap_or(0),
             is_burst,
         };
-        options.append_to(targets, cluster.cluster_version());
+        options.append_to(targets);
     }
 }
 

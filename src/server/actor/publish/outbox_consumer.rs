@@ -32,7 +32,7 @@ use crate::cluster::Cluster;
 use crate::mqtt::{GroupId, Message, Origin, QoS, SubscriptionIds};
 use crate::replica::command::TakeCommand;
 use crate::replica::event::Outcome;
-use crate::replica::{Command, OutboxEvent, Position, RoutingOptions, ShardId, Target, since};
+use crate::replica::{Command, OutboxEvent, Position, RoutingOptions, ShardId, Target};
 use crate::routing::{GroupMatch, Matches};
 use crate::signal::namespace::{Namespace, is_in_namespace};
 use crate::signal::{Dead, DropReason, Dropped, Receiver, RenderedOnce, Signal};
@@ -313,12 +313,9 @@ impl OutboxConsumer {
         scanned.bytes = seen.bytes;
         let mut bytes = 0;
         let mut names = 0;
-        // Older nodes would store a copy of the payload for each report.
-        let is_shared = cluster.cluster_version() >= since::SHARED_PAYLOADS;
         let first = events
             .first()
-            .and_then(|(_, event)| reported_payload(event))
-            .filter(|_| is_shared);
+            .and_then(|(_, event)| reported_payload(event));
         for (at, (position, event)) in events.iter().enumerate() {
             let repeated = reported_payload(event)
                 .filter(|payload| at > 0 && first.is_some_and(|first| is_same(first, payload)));
@@ -411,12 +408,6 @@ impl OutboxConsumer {
                         group: group.clone(),
                         retain: *retain,
                         subscription_ids: subscription_ids.clone(),
-                    };
-                    let is_known = target.since() <= cluster.cluster_version();
-                    let target = if is_known {
-                        target
-                    } else {
-                        assigned(client, *retain, subscription_ids)
                     };
                     command.enqueue.push((Arc::clone(message), vec![target]));
                 }
@@ -552,7 +543,7 @@ impl OutboxConsumer {
         if !targets.is_empty() {
             let is_burst = event.is_will()
                 || matches!(event, OutboxEvent::Lifecycle(_) | OutboxEvent::Expired(_));
-            publish::add_options((self.shard, &mut targets), &matches, is_burst, cluster);
+            publish::add_options((self.shard, &mut targets), &matches, is_burst);
             command.enqueue.push((message, targets));
         }
     }

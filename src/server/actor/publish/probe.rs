@@ -20,7 +20,6 @@ use crate::mqtt::{GroupId, QoS};
 use crate::replica::session::{Held, Queue, QueueHead};
 use crate::replica::{
     Command, ConnectionRef, NodeId, OutboxEvent, Position, QueueOwner, ShardId, State, consumer,
-    since,
 };
 use crate::routing::{ClientRoute, GroupMatch, Matches, RouteState};
 
@@ -150,11 +149,9 @@ pub(super) async fn read(
             node: peer,
             connection,
             ..
-        }) if cluster.peer_protocol(peer) >= since::NUMBERED_MESSAGES => {
-            on_peer(node, cluster, peer, connection)
-                .await
-                .map_or(Probed::Failed, Probed::Reading)
-        }
+        }) if cluster.has_met(peer) => on_peer(node, cluster, peer, connection)
+            .await
+            .map_or(Probed::Failed, Probed::Reading),
         _ => Probed::Gone,
     }
 }

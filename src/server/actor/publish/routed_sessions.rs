@@ -5,13 +5,12 @@
 //! the persistent sessions that it was routed to, and the peer skips the others. This concerns only
 //! deliveries with QoS 0, because the rest go through the session's replicated queue.
 
-use std::cell::LazyCell;
 use std::sync::Arc;
 
 use crate::actor::context::ServerContext;
 use crate::cluster::node_id;
 use crate::mqtt::Message;
-use crate::replica::{NodeId, since};
+use crate::replica::NodeId;
 use crate::routing::ClientRoute;
 
 use super::{connection_of, deliver_local_if, is_stored_for};
@@ -33,16 +32,7 @@ pub(super) fn on<'a>(peer: NodeId, routes: impl Iterator<Item = &'a Arc<ClientRo
 }
 
 /// Delivers a peer's message to the local clean sessions, and to the persistent ones that it names.
-pub(crate) fn deliver(
-    node: &ServerContext,
-    peer: NodeId,
-    message: &Arc<Message>,
-    sessions: &[u64],
-) {
-    let names_none = LazyCell::new(|| {
-        node.cluster()
-            .is_none_or(|cluster| cluster.peer_protocol(peer) < since::ROUTED_SESSIONS)
-    });
+pub(crate) fn deliver(node: &ServerContext, message: &Arc<Message>, sessions: &[u64]) {
     deliver_local_if(node, message, |found| {
         let state = found.route.state();
         if !state.persistent {
@@ -52,6 +42,6 @@ pub(crate) fn deliver(
             .connection
             .is_some_and(|connection| node.is_local(connection))
             && !is_stored_for(message, found);
-        is_direct && (sessions.binary_search(&hash(&found.route)).is_ok() || *names_none)
+        is_direct && sessions.binary_search(&hash(&found.route)).is_ok()
     });
 }

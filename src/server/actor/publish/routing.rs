@@ -89,7 +89,7 @@ impl<'a> Routing<'a> {
             plan.shards.clear();
         }
         for (shard, targets) in &mut plan.shards {
-            add_options((*shard, targets), matches, false, cluster);
+            add_options((*shard, targets), matches, false);
         }
         routing
     }

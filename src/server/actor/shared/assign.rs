@@ -7,11 +7,10 @@ use actix::fut::ActorFutureExt;
 use actix::{AsyncContext, Context, WrapFuture};
 use bytestring::ByteString;
 
-use crate::mqtt::GroupId;
 use crate::queue::Dispatcher;
 use crate::queue::dispatch::MemberKey;
 use crate::replica::command::Assignment;
-use crate::replica::{Command, OutboxEvent, ShardId, State, since};
+use crate::replica::{Command, OutboxEvent, ShardId, State};
 use crate::routing::Member;
 
 use super::{MEMBER_WINDOW, RETRY, SharedSubscription};
@@ -77,10 +76,9 @@ impl SharedSubscription {
             .iter()
             .map(|assignment| assignment.seq)
             .collect();
-        let submitted = cluster.submit(
-            self.shard,
-            assign(self.group.clone(), assignments, cluster.cluster_version()),
-        );
+        let group = self.group.clone();
+        let submitted =
+            cluster.submit(self.shard, Command::AssignSharedFrom { group, assignments });
         ctx.spawn(submitted.into_actor(self).map(move |outcome, actor, ctx| {
             if outcome.is_err() {
                 // The entries may or may not have left the queue, so read it again from the start.
@@ -138,31 +136,4 @@ impl SharedSubscription {
 
 fn is_for(event: &OutboxEvent, member: &ByteString) -> bool {
     matches!(event, OutboxEvent::Assigned { client, .. } | OutboxEvent::AssignedFrom { client, .. } if client == member)
-}
-
-/// The assignment command for this cluster version. Nodes before version 3 can decode neither the
-/// newer command nor its events.
-fn assign(group: GroupId, assignments: Vec<Assignment>, version: u16) -> Command {
-    if version < since::RETURNED_ASSIGNMENTS {
-        Command::AssignShared { group, assignments }
-    } else {
-        Command::AssignSharedFrom { group, assignments }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_assign_command_matches_the_cluster_version() {
-        let group = GroupId {
-            share: "g".into(),
-            filter: "t".into(),
-        };
-        for version in [2, 3] {
-            let command = assign(group.clone(), Vec::new(), version);
-            assert_eq!(command.since(), version, "{command:?}");
-        }
-    }
 }

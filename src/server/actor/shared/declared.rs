@@ -9,18 +9,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use tokio::time::Instant;
-
 use crate::actor::context::ServerContext;
 use crate::cluster::Cluster;
 use crate::mqtt::GroupId;
 use crate::replica::command::DeclareCommand;
-use crate::replica::{Command, NodeId, ShardId, State, since};
+use crate::replica::{Command, NodeId, ShardId, State};
 
 /// Retry interval until the declarations are stored.
 const SOON: Duration = Duration::from_millis(20);
-/// How long a starting node waits for the cluster version to support declarations.
-const OLD_RELEASE_WAIT: Duration = Duration::from_secs(3);
 /// Interval between checks of the declarations.
 const INTERVAL: Duration = Duration::from_secs(5);
 /// A node counts as removed after it is missing from the members in this many consecutive checks.
@@ -30,23 +26,12 @@ const ABSENT_CHECKS: u32 = 3;
 pub async fn run(node: Arc<ServerContext>) {
     let mut absent: BTreeMap<NodeId, u32> = BTreeMap::new();
     let mut logged = BTreeSet::new();
-    let mut since = None;
     loop {
         let Some(cluster) = node.cluster().filter(|cluster| cluster.is_ready()) else {
             tokio::time::sleep(SOON).await;
             continue;
         };
         if !declare(&node, cluster).await {
-            let waits = since.get_or_insert_with(Instant::now).elapsed();
-            // A node of an older release may stay for a long time, so serve clients meanwhile.
-            if waits > OLD_RELEASE_WAIT
-                && cluster.cluster_version() < since::DECLARED_GROUPS
-                && !node.has_declared.swap(true, Ordering::AcqRel)
-            {
-                tracing::warn!(
-                    "declared shared subscriptions take effect only after all nodes are upgraded"
-                );
-            }
             tokio::time::sleep(SOON).await;
             continue;
         }

@@ -14,7 +14,7 @@ use crate::mqtt::{Delivery, Message, QoS, Source};
 use crate::queue::Dispatched;
 use crate::replica::command::{Assignment, QueueStep};
 use crate::replica::large_payload::INLINE_BYTES_MAX;
-use crate::replica::{ConnectionRef, ShardId, State, since};
+use crate::replica::{ConnectionRef, ShardId, State};
 use crate::routing::Member;
 
 use super::assign::Moving;
@@ -47,10 +47,6 @@ impl SharedSubscription {
         is_probed: bool,
         ctx: &mut Context<Self>,
     ) {
-        let version = self
-            .node
-            .cluster()
-            .map_or(0, |cluster| cluster.cluster_version());
         let mut refused = None;
         let mut assignments = Vec::new();
         let mut busy = AHashSet::new();
@@ -73,8 +69,7 @@ impl SharedSubscription {
             };
             // Only at QoS 1 can a member already have the message. An assigned QoS 2 message has
             // left this queue.
-            let nobody_has_it = version < since::SHARED_PREFETCH
-                || self.prefetch.is_known(handed.seq)
+            let nobody_has_it = self.prefetch.is_known(handed.seq)
                 || message.qos.min(member.options.qos) != QoS::AtLeastOnce;
             if nobody_has_it
                 && message.expires_at_ms().is_some()

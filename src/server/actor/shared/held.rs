@@ -8,7 +8,7 @@ use actix::{AsyncContext, Context};
 
 use crate::queue::dispatch::MemberKey;
 use crate::replica::session::Held;
-use crate::replica::{Extension, QueueRead, State, since};
+use crate::replica::{Extension, QueueRead, State};
 
 use super::read_ahead::{AHEAD_BYTES_MAX, AHEAD_MAX};
 use super::{BUSY_RETRY, SharedSubscription};
@@ -89,9 +89,7 @@ impl SharedSubscription {
             }
         }
         let is_more = |state: &State| state.is_more_held(&self.group, held);
-        if cluster.cluster_version() >= since::EXTENSIONS
-            && cluster.read(self.shard, is_more) == Some(true)
-        {
+        if cluster.read(self.shard, is_more) == Some(true) {
             // If this fails, the next check repeats it.
             let _ = cluster.submit_nowait(
                 self.shard,

@@ -10,7 +10,7 @@ use crate::actor::mailbox::clock;
 use crate::queue::prefetch::PREFETCH_MAX;
 use crate::queue::{ReserveRequest, SharedQueueView};
 use crate::replica::command::QueueStep;
-use crate::replica::{Command, State, since};
+use crate::replica::{Command, State};
 
 use super::read_ahead::AHEAD_MAX;
 use super::{RETRY, SharedSubscription};
@@ -43,12 +43,6 @@ impl SharedSubscription {
     /// Returns the position up to which entries may be delivered, and extends the reservation if
     /// needed.
     pub(super) fn reserve(&mut self, ctx: &mut Context<Self>) -> u64 {
-        let Some(cluster) = self.node.cluster() else {
-            return 0;
-        };
-        if cluster.cluster_version() < since::SHARED_PREFETCH {
-            return u64::MAX;
-        }
         let Some(view) = self.view() else { return 0 };
         self.prefetch.observe(view);
         let mut request = self.prefetch.next_request(view, &self.dispatcher);

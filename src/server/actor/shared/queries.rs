@@ -14,7 +14,7 @@ use crate::actor::context::ServerContext;
 use crate::actor::context::calls::{CallError, Response};
 use crate::actor::worker::inspection;
 use crate::mqtt::GroupId;
-use crate::replica::{ConnectionRef, NodeId, since};
+use crate::replica::{ConnectionRef, NodeId};
 
 const SERVICE: &str = "dispatch";
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -33,15 +33,9 @@ pub(super) enum Query {
     },
 }
 
-/// Whether all nodes answer queries.
-pub(super) fn are_supported(node: &ServerContext) -> bool {
-    node.cluster()
-        .is_some_and(|cluster| cluster.cluster_version() >= since::DISPATCH_QUERIES)
-}
-
 /// Whether another node than `sender` leads the group's shard.
 pub(super) fn is_replaced(node: &ServerContext, group: &GroupId, sender: NodeId) -> bool {
-    leader(node, group).is_some_and(|leader| leader != sender) && are_supported(node)
+    leader(node, group).is_some_and(|leader| leader != sender)
 }
 
 fn leader(node: &ServerContext, group: &GroupId) -> Option<NodeId> {

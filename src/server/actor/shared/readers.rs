@@ -51,7 +51,7 @@ impl SharedSubscription {
         }
         unreadable.iter().for_each(|seq| self.forget(*seq));
         if !unreadable.is_empty() {
-            self.submit_or_postpone(withholding(&node, &self.group, unreadable), 0);
+            self.submit_or_postpone(withholding(&self.group, unreadable), 0);
         }
         dispatched
     }

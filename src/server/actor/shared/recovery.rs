@@ -72,10 +72,7 @@ impl SharedSubscription {
     }
 
     fn begin_recovery(&mut self, ctx: &mut Context<Self>) {
-        let cluster = self
-            .node
-            .cluster()
-            .filter(|_| queries::are_supported(&self.node));
+        let cluster = self.node.cluster();
         self.recovery = Recovery {
             round: self.recovery.round + 1,
             deadline: Some(Instant::now() + WAIT_MAX),

@@ -8,7 +8,7 @@ use actix::{AsyncContext, Context, WrapFuture};
 use futures_util::future::join_all;
 
 use crate::actor::mailbox::clock;
-use crate::replica::{Command, Extension, Position, ShardId, State, since};
+use crate::replica::{Command, Extension, Position, ShardId, State};
 use crate::telemetry::RateLimited;
 
 use super::{RETRY, SharedSubscription};
@@ -89,9 +89,7 @@ impl SharedSubscription {
         }
         // A member that joins between two steps must not be offered the entries that are gone.
         self.forget_offers();
-        let is_heard = messages > 0
-            && self.node.routing.has_dollar_filters()
-            && cluster.cluster_version() >= since::EXTENSIONS;
+        let is_heard = messages > 0 && self.node.routing.has_dollar_filters();
         let group = self.group.clone();
         let command = match is_heard
             .then(|| self.node.renderer.annotate_ended(&group, clock::wall_ms()))

@@ -7,8 +7,7 @@ use crate::actor::mailbox::messages::GroupItem;
 use crate::cluster::PeerMessage;
 use crate::mqtt::GroupId;
 use crate::replica::command::QueueStep;
-use crate::replica::{Command, ConnectionRef, Extension, since};
-use crate::signal::withheld;
+use crate::replica::{Command, ConnectionRef, Extension};
 
 use super::in_flight;
 
@@ -71,31 +70,13 @@ pub(crate) fn withhold(
     seq: u64,
     connection: ConnectionRef,
 ) {
-    discard_by(
-        withholding(node, &group, vec![seq]),
-        node,
-        group,
-        seq,
-        connection,
-    );
+    discard_by(withholding(&group, vec![seq]), node, group, seq, connection);
 }
 
 /// The command that drops entries which no member may read.
-pub(super) fn withholding(node: &ServerContext, group: &GroupId, seqs: Vec<u64>) -> Command {
+pub(super) fn withholding(group: &GroupId, seqs: Vec<u64>) -> Command {
     let group = group.clone();
-    if node
-        .cluster()
-        .is_some_and(|cluster| cluster.cluster_version() >= since::EXTENSIONS)
-    {
-        return Extension::WithholdShared { group, seqs }.into();
-    }
-    Command::AcknowledgeShared {
-        group,
-        steps: seqs
-            .into_iter()
-            .map(|seq| (seq, QueueStep::Dropped(withheld::REASON)))
-            .collect(),
-    }
+    Extension::WithholdShared { group, seqs }.into()
 }
 
 fn discard_by(

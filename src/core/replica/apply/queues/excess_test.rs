@@ -57,7 +57,7 @@ pub(super) fn send(bench: &mut Bench, owner: &QueueOwner, count: usize, is_burst
             is_burst,
             ..RoutingOptions::NONE
         }
-        .append_to(&mut targets, since::QUEUE_EXCESS);
+        .append_to(&mut targets);
         bench.run(Command::Enqueue {
             message: message("t"),
             targets,

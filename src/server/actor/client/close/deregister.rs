@@ -11,7 +11,7 @@ use crate::actor::context::ServerContext;
 use crate::actor::mailbox::messages::Identity;
 use crate::cluster::SubmitError;
 use crate::mqtt::ReasonCode;
-use crate::replica::{Command, ConnectionRef, since};
+use crate::replica::{Command, ConnectionRef};
 use crate::session::End;
 use crate::signal::Initiator;
 
@@ -95,15 +95,8 @@ impl Client {
     /// The code for a connection that ended without a DISCONNECT. Only the shard sees it.
     fn code_for_shard(&self) -> Option<ReasonCode> {
         let cluster = self.local.node().cluster()?;
-        let version = cluster.cluster_version();
-        if version < since::EXTENSIONS {
-            None
-        } else if self.lifecycle.node_stopping || cluster.is_draining_or_stopping() {
-            Some(ReasonCode::ServerShuttingDown)
-        } else {
-            // In cluster version 8, shared subscriptions wait only if there is such a code.
-            (version < since::MEMBER_WAITS).then_some(ReasonCode::ServerBusy)
-        }
+        (self.lifecycle.node_stopping || cluster.is_draining_or_stopping())
+            .then_some(ReasonCode::ServerShuttingDown)
     }
 }
 

@@ -14,8 +14,8 @@ use crate::actor::mailbox::messages::{Grant, Identity};
 use crate::auth::Refusal;
 use crate::cluster::Cluster;
 use crate::mqtt::ReasonCode;
+use crate::replica::ConnectCommand;
 use crate::replica::command::{TakeOver, WillRecord};
-use crate::replica::{ConnectCommand, State, since};
 use crate::session::{Registered, Registration};
 use crate::signal::{ConnectionFacts, TlsNames};
 use crate::telemetry::RateLimited;
@@ -49,7 +49,6 @@ impl Client {
         let Some(charge) = self.reserve_session(&registration, &identity) else {
             return;
         };
-        let node = self.local.node();
         let window = registration.send_window;
         let clean_start = registration.clean_start;
         let expiry_s = registration.session_expiry_interval_s;
@@ -58,15 +57,8 @@ impl Client {
             .as_ref()
             .map(|will| will.delay_interval_s.min(expiry_s));
         let mut command = self.connect_command(registration, &identity);
-        if checks_owner && let Some(cluster) = node.cluster() {
-            // Until all nodes can apply that check, the local replica decides.
-            let is_foreign =
-                |state: &State| state.has_other_owner(&identity.facts, self.now.wall_ms);
-            if cluster.cluster_version() >= since::EXTENSIONS {
-                command.restrict_to_owner();
-            } else if cluster.read(identity.shard, is_foreign) == Some(true) {
-                return self.refuse_foreign_session(&identity);
-            }
+        if checks_owner {
+            command.restrict_to_owner();
         }
         let outcome = self.submit_connect(command, identity.clone(), self.stored_window(window));
         self.identity = Some(identity);
@@ -84,7 +76,7 @@ impl Client {
                 }
             }
             if let Some(delay_s) = will_delay_s {
-                client.follow_will(delay_s, ctx);
+                client.follow_will(delay_s);
             }
             client.refresh_permissions();
             client.run_effects(ctx);

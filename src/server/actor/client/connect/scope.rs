@@ -6,13 +6,12 @@ use std::sync::Arc;
 use bytestring::ByteString;
 
 use crate::actor::auth::authorizer::Subject;
-use crate::actor::auth::explain::{MOUNT_POINT_FULL, MOUNT_POINTS_NEED_UPGRADE, cause_of};
+use crate::actor::auth::explain::{MOUNT_POINT_FULL, cause_of};
 use crate::actor::client::Client;
 use crate::actor::context::tenant_connects::TenantConnect;
 use crate::actor::findings::RefusalCause;
 use crate::auth::{Principal, Refusal, Verdict};
 use crate::mqtt::ReasonCode;
-use crate::replica::since;
 use crate::session::Registration;
 use crate::telemetry::native_metrics::LoginFailure;
 
@@ -113,15 +112,6 @@ impl Client {
                 .check_peer_mount_points(&self.principal, claimed_name)?;
             return Ok(None);
         };
-        if node
-            .cluster()
-            .is_none_or(|cluster| cluster.cluster_version() < since::MOUNT_POINTS)
-        {
-            return Err(Refusal {
-                code: ReasonCode::ServerUnavailable,
-                reason: MOUNT_POINTS_NEED_UPGRADE,
-            });
-        }
         let max = node
             .topic_access
             .mounted(&self.accepted.listener.name)

@@ -21,9 +21,7 @@ use crate::actor::context::ServerContext;
 use crate::actor::mailbox::messages::HubItem;
 use crate::cluster::{Cluster, PeerMessage, SubmitError};
 use crate::replica::command::TakeOver;
-use crate::replica::{
-    Command, ConnectCommand, ConnectionRef, Extension, NodeId, Outcome, ShardId, since,
-};
+use crate::replica::{Command, ConnectCommand, ConnectionRef, NodeId, Outcome, ShardId};
 
 /// How long a CONNECT waits for a flush.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
@@ -160,8 +158,7 @@ async fn propose(
         && command.will.is_none()
         && node.routing.client(&command.facts.client_id).is_none();
     let resumed = (!command.clean_start).then(|| command.facts.client_id.clone());
-    let command =
-        node.skip_unneeded_outbox(Command::connect(command, window, cluster.cluster_version()));
+    let command = node.skip_unneeded_outbox(Command::connect_within(command, window));
     if ends_subscriptions {
         Box::pin(cluster.submit_everywhere(shard, command)).await
     } else if is_volatile && command.bypasses_outbox() {
@@ -300,10 +297,6 @@ pub fn for_peer(
             return; // no response: the connection ended with this node's previous process
         }
         if is_local {
-            if (since::EXTENSIONS..since::MEMBER_WAITS).contains(&cluster.cluster_version()) {
-                let client = client.clone();
-                let _ = cluster.submit_nowait(shard, Extension::AwaitMember { client }.into());
-            }
             let _ = timeout(
                 FLUSH_TIMEOUT,
                 route_out(&node, &client, connection.connection),

@@ -10,18 +10,16 @@ use crate::actor::mailbox::patterns::Exchange;
 use crate::mqtt::packet::PacketId;
 use crate::mqtt::{Message, ReasonCode};
 use crate::replica::channel::{ChannelCommand, ChannelOutcome, DurableCommand, Refusal};
-use crate::replica::{Command, Outcome, since};
+use crate::replica::{Command, Outcome};
 use crate::session::Ticket;
 use crate::session::kubemq::Pattern;
 
 impl Client {
-    /// The exchange of a PUBLISH whose identifier must be stored, if the cluster can do that.
+    /// The exchange of a PUBLISH whose identifier must be stored.
     pub(super) fn exchange(&self, receive: Option<PacketId>) -> Option<Exchange> {
         let packet_id = receive?;
         let identity = self.identity.as_ref()?;
-        let is_upgraded =
-            self.local.node().cluster()?.cluster_version() >= since::CHANNEL_POSITIONS;
-        is_upgraded.then(|| Exchange {
+        Some(Exchange {
             client: identity.client().clone(),
             connection: self.connection,
             packet_id,

@@ -3,7 +3,7 @@
 
 use crate::actor::client::Client;
 use crate::actor::publish::sparkplug;
-use crate::replica::{Extension, ShardId, since};
+use crate::replica::{Extension, ShardId};
 
 use super::PublishRequest;
 
@@ -33,17 +33,11 @@ impl Client {
     }
 
     fn claim_once(&self, shard: ShardId) {
-        let has_claims = self
-            .local
-            .node()
-            .cluster()
-            .is_some_and(|cluster| cluster.cluster_version() >= since::EXTENSIONS);
-        if has_claims
-            && self
-                .inbound
-                .sequence
-                .as_ref()
-                .is_some_and(|sequence| sequence.is_first_claim(shard))
+        if self
+            .inbound
+            .sequence
+            .as_ref()
+            .is_some_and(|sequence| sequence.is_first_claim(shard))
         {
             drop(self.claim(shard));
         }
@@ -51,11 +45,7 @@ impl Client {
 
     /// Returns `None` if no claim is needed. A claim that fails breaks the publish sequence.
     fn claim(&self, shard: ShardId) -> Option<impl Future<Output = bool> + use<>> {
-        let cluster = self
-            .local
-            .node()
-            .cluster()
-            .filter(|cluster| cluster.cluster_version() >= since::EXTENSIONS)?;
+        let cluster = self.local.node().cluster()?;
         let identity = self.identity.as_ref()?;
         let client = identity.client();
         // A connection that has been taken over claims nothing.

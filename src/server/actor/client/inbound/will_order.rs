@@ -249,7 +249,7 @@ impl FormerEdgeClient {
         };
         // Without a connection, the command only brings this node's list of Wills up to date.
         let command = match &self.connection {
-            Some(identity) => identity.guard(kick, cluster.cluster_version()),
+            Some(identity) => identity.guard(kick),
             None => Command::no_op(),
         };
         if cluster

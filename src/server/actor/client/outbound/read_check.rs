@@ -12,7 +12,7 @@ use crate::actor::mailbox::patterns;
 use crate::actor::shared;
 use crate::mqtt::{Delivery, GroupId, QoS, ReasonCode, Source, SubscriptionFilter};
 use crate::replica::command::QueueStep;
-use crate::replica::{Extension, State, since};
+use crate::replica::{Extension, State};
 use crate::signal::withheld;
 
 impl Client {
@@ -122,17 +122,8 @@ impl Client {
             Source::Queue { .. } if self.disconnect_if_assigned() => {}
             Source::Queue { seq } => {
                 self.outbound.sent_seq = self.outbound.sent_seq.max(*seq);
-                if self
-                    .local
-                    .node()
-                    .cluster()
-                    .is_some_and(|cluster| cluster.cluster_version() >= since::EXTENSIONS)
-                {
-                    self.outbound.completed += u32::from(delivery.qos != QoS::AtMostOnce);
-                    self.extras.get_mut().outbound.withheld.push(*seq);
-                } else {
-                    self.not_delivered(&delivery, step);
-                }
+                self.outbound.completed += u32::from(delivery.qos != QoS::AtMostOnce);
+                self.extras.get_mut().outbound.withheld.push(*seq);
             }
             Source::Share { group, seq } => {
                 self.extras.get_mut().outbound.shared.release(group, *seq);

@@ -4,7 +4,7 @@ use crate::actor::client::Client;
 use crate::actor::shared;
 use crate::actor::worker::inspection::{SendState, SendStateRequest};
 use crate::mqtt::{Delivery, GroupId, Source};
-use crate::replica::{Extension, State, since};
+use crate::replica::{Extension, State};
 
 /// The returned entries that a connection remembers.
 const RETURNED_MAX: usize = 1024;
@@ -36,7 +36,7 @@ impl Client {
         let (Some(identity), Some(cluster)) = (&self.identity, self.local.node().cluster()) else {
             return;
         };
-        if self.has_grammar() || cluster.cluster_version() < since::RECALLED_ASSIGNMENTS {
+        if self.has_grammar() {
             return;
         }
         let sent_seq = self.outbound.sent_seq;

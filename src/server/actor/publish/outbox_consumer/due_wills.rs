@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use super::{OutboxConsumer, RETRY};
 use crate::replica::session::DueWill;
-use crate::replica::{Extension, Position, State, since};
+use crate::replica::{Extension, Position, State};
 
 /// The Wills that are read in one turn, and decided by one command.
 const BATCH_MAX: usize = 1024;
@@ -52,11 +52,11 @@ impl OutboxConsumer {
         self.wills
             .turns
             .retain(|_, turns| Arc::strong_count(turns) > 1);
-        let Some(cluster) = self.node.cluster().filter(|it| {
-            self.leads
-                && self.node.knows_subscriptions()
-                && it.cluster_version() >= since::WITHDRAWALS
-        }) else {
+        let Some(cluster) = self
+            .node
+            .cluster()
+            .filter(|_| self.leads && self.node.knows_subscriptions())
+        else {
             return;
         };
         let is_needed = self.node.must_check_all_wills();

@@ -4,13 +4,12 @@ use actix::fut::ActorFutureExt;
 use actix::{AsyncContext, Context, WrapFuture};
 
 use super::{Queue, QueueItem};
-use crate::replica::{Extension, Outcome, since};
+use crate::replica::{Extension, Outcome};
 
 impl Queue {
     pub(super) fn widen_stored_window(&mut self, ctx: &mut Context<Self>) {
         let node = self.local.node();
-        if let (Some(grant), Some(cluster)) = (&self.grant, node.cluster())
-            && cluster.cluster_version() >= since::SEND_AHEAD
+        if let Some(grant) = &self.grant
             && let Some(window) = self
                 .ahead
                 .widen(grant.window, node.settings.queue.max_queue_size)

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use crate::actor::context::ServerContext;
 use crate::cluster::SubmitError;
-use crate::replica::retained_cursor::{RetainedEntry, RetainedPage};
-use crate::replica::{Command, Outcome, ShardId, Target, since};
+use crate::replica::retained_cursor::RetainedPage;
+use crate::replica::{Command, Outcome, ShardId};
 
 /// Retry delay when the shard is overloaded.
 const RETRY: Duration = Duration::from_millis(20);
@@ -25,48 +25,14 @@ pub(crate) async fn store(
     let Some(cluster) = node.cluster() else {
         return false;
     };
-    let submit = |command: Command| (cluster.submit(shard, command.clone()), command);
-    let submitted: Vec<_> = commands(page, cluster.cluster_version())
-        .into_iter()
-        .map(submit)
-        .collect();
-    for (outcome, command) in submitted {
-        let mut outcome = outcome.await;
-        loop {
-            let delay = match outcome {
-                Ok(Outcome::Done) => break,
-                Err(SubmitError::Overloaded) => RETRY,
-                Err(SubmitError::Unavailable) if waits_for_leader => UNAVAILABLE_RETRY,
-                Ok(_) | Err(SubmitError::Unavailable | SubmitError::Unknown) => return false,
-            };
-            actix_rt::time::sleep(delay).await;
-            outcome = cluster.submit(shard, command.clone()).await;
-        }
-    }
-    true
-}
-
-/// Older cluster versions cannot store a cursor, and take one command per message.
-fn commands(page: RetainedPage, cluster_version: u16) -> Vec<Command> {
-    if cluster_version >= since::RETAINED_CURSORS {
-        return vec![Command::QueueRetained(Box::new(page))];
-    }
-    let command = |RetainedEntry {
-                       message,
-                       qos,
-                       subscription_ids,
-                   }| {
-        let target = Target::Session {
-            client: page.client.clone(),
-            qos,
-            retain: true,
-            subscription_ids,
-            retained_origin: true,
+    let command = Command::QueueRetained(Box::new(page));
+    loop {
+        let delay = match cluster.submit(shard, command.clone()).await {
+            Ok(Outcome::Done) => return true,
+            Err(SubmitError::Overloaded) => RETRY,
+            Err(SubmitError::Unavailable) if waits_for_leader => UNAVAILABLE_RETRY,
+            Ok(_) | Err(SubmitError::Unavailable | SubmitError::Unknown) => return false,
         };
-        Command::Enqueue {
-            message,
-            targets: vec![target],
-        }
-    };
-    page.entries.into_iter().map(command).collect()
+        actix_rt::time::sleep(delay).await;
+    }
 }

@@ -11,7 +11,7 @@ use crate::actor::mailbox::messages::{Grant, Identity};
 use crate::actor::worker::hub::Local;
 use crate::mqtt::{Message, ReasonCode};
 use crate::replica::retained::UnconfirmedValue;
-use crate::replica::{ConnectionRef, Extension, Outcome, State, since};
+use crate::replica::{ConnectionRef, Extension, Outcome, State};
 use crate::telemetry::RateLimited;
 
 static NOT_STORED: RateLimited = RateLimited::new(Duration::from_secs(10));
@@ -71,10 +71,7 @@ impl Local {
                     .unacknowledged(&correction.topic, correction.is_deletion);
             }
         }
-        let Some(sent) = all
-            .get_mut(&number)
-            .filter(|_| cluster.cluster_version() >= since::UNCONFIRMED_VALUES)
-        else {
+        let Some(sent) = all.get_mut(&number) else {
             return;
         };
         sent.assume_deletions(|topic, entry| {

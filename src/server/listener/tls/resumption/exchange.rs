@@ -14,7 +14,6 @@ use super::NodeTickets;
 use crate::actor::ServerContext;
 use crate::actor::mailbox::clock;
 use crate::config::settings::NodeTlsSettings;
-use crate::replica::since;
 
 const SERVICE: &str = "tls-ticket-keys";
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -63,9 +62,7 @@ pub async fn share_keys(
         let mut exchanges = Vec::new();
         for peer in cluster.peers() {
             let epoch = cluster.link_epoch(peer);
-            if cluster.peer_protocol(peer) >= since::SHARED_TICKETS
-                && confirmed.get(&peer) != Some(&epoch)
-            {
+            if cluster.has_met(peer) && confirmed.get(&peer) != Some(&epoch) {
                 let response = node.call(peer, SERVICE, exported.clone(), timeout);
                 let keys = &tickets.keys;
                 exchanges.push(async move {
