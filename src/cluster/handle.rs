@@ -27,9 +27,7 @@ use crate::raft::type_config::Voters;
 use crate::replica::command::SubscriptionRecord;
 use crate::replica::event::Outcome;
 use crate::replica::meta::Member;
-use crate::replica::{
-    Command, ConnectionRef, Incarnation, NodeId, Position, ShardId, State, since,
-};
+use crate::replica::{Command, ConnectionRef, Incarnation, NodeId, Position, ShardId, State};
 use crate::settings::ClusterSettings;
 use crate::shard::Shard;
 use crate::shard::submit::PublishSequence;
@@ -356,9 +354,7 @@ impl Cluster {
         (client, connection): (&ByteString, ConnectionRef),
         subscriptions: &[SubscriptionRecord],
     ) -> Option<impl Future<Output = Result<(), SubmitError>> + Send + use<>> {
-        let (replica, _) = self
-            .shard(shard)
-            .filter(|_| self.cluster_version() >= since::CONNECT_REPORTS)?;
+        let (replica, _) = self.shard(shard)?;
         let has_all = |state: &State| {
             let session = state
                 .stored_session(client)
@@ -529,11 +525,11 @@ impl Cluster {
         self.send_for(node, message, Vec::new())
     }
 
-    /// Like `send`. A peer that has `since::ROUTED_SESSIONS` also gets `sessions`.
+    /// Like `send`. The peer also gets `sessions`.
     #[doc(hidden)]
     #[must_use]
     pub fn send_for(&self, node: NodeId, mut message: PeerMessage, sessions: Vec<u64>) -> bool {
-        message.shift_time(|| self.inner.node.link_skew_ms(node));
+        message.shift_time(|| self.inner.node.link_skew_ms());
         self.inner
             .node
             .transport
@@ -1009,9 +1005,7 @@ impl Cluster {
     pub fn rebalance(&self) {
         let node = &self.inner.node;
         if let Some(transport) = &node.transport {
-            transport.broadcast(|version| {
-                (version >= since::EXTENDED_CONTROL).then_some(Control::Rebalance)
-            });
+            transport.broadcast_control(&Control::Rebalance);
         }
         node.hooks.rebalance();
     }

@@ -28,7 +28,7 @@ use crate::membership::{
     stale_data, versions, voters, zones,
 };
 use crate::protocol::codec::encode;
-use crate::protocol::control::{Control, LeaderId, Progress};
+use crate::protocol::control::{Control, Progress};
 use crate::protocol::ids::{META_GROUP, group_name, node_id};
 use crate::protocol::peer_message::PeerMessage;
 use crate::protocol::version::VERSION_MIN;
@@ -390,7 +390,7 @@ impl Receiver for Inbox {
                 }
             }
             mut message => {
-                message.shift_time(|| node.link_skew_ms(from).saturating_neg());
+                message.shift_time(|| node.link_skew_ms().saturating_neg());
                 node.hooks.peer_message_for(from, message, sessions);
             }
         }
@@ -540,12 +540,7 @@ async fn handle_controls(node: Arc<ClusterState>, mut controls: mpsc::Receiver<(
                 index,
                 process,
             } => membership::counted(&node, from, group, index, process),
-            Control::Terms { process, groups } => {
-                let reports = groups
-                    .into_iter()
-                    .map(|(group, term, voters)| (group, LeaderId::lowest_of(term), voters));
-                membership::record_terms(&node, from, process, reports.collect());
-            }
+            Control::Terms { .. } => {}
             Control::LeaderIds { process, groups } => {
                 membership::record_terms(&node, from, process, groups)
             }

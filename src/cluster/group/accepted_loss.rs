@@ -16,7 +16,7 @@ use crate::raft::TypeConfig;
 use crate::raft::messages::Election;
 use crate::raft::rpc::{Request, Response};
 use crate::raft::type_config::{LogId, Vote, Voters};
-use crate::replica::{NodeId, since};
+use crate::replica::NodeId;
 
 use super::Group;
 
@@ -72,13 +72,7 @@ impl Group {
             }
         };
         let peers = transport.peer_ids().into_iter();
-        let answers = join_all(
-            peers
-                .filter(|peer| {
-                    transport.connected(*peer) && transport.version(*peer) >= since::SHORT_LEASES
-                })
-                .map(ask),
-        );
+        let answers = join_all(peers.filter(|peer| transport.connected(*peer)).map(ask));
         let longest = answers.await.into_iter().flatten().max();
         let own = self.last_log_id().await;
         *self.longer_log.0.lock() = longest.filter(|(longest, _)| Some(*longest) > own);

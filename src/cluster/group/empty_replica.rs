@@ -4,8 +4,7 @@
 //! with it in an old term, and entries that a newer leader committed with this replica's help would
 //! be lost. So the replica accepts nothing from a leader until a majority of the other voters, as
 //! that leader knows them, have reported their votes to this process (`Control::LeaderIds`), and
-//! none is for a higher leader id. Peers with an older protocol report only the term
-//! (`Control::Terms`), which does not tell two leaders of one term apart.
+//! none is for a higher leader id.
 //!
 //! A newer leader was elected by a majority, so any majority of the other voters includes one that
 //! knows its id. Empty replicas report nothing.
@@ -40,12 +39,7 @@ impl TermReports {
         };
     }
 
-    /// Records a peer whose release sends no reports. It is trusted, as in that release.
-    pub fn record_legacy_peer(&mut self, peer: NodeId) {
-        self.of.entry(peer).or_default();
-    }
-
-    /// Whether any peer has reported, or runs a release that sends no reports.
+    /// Whether any peer has reported.
     pub fn is_any(&self) -> bool {
         !self.of.is_empty()
     }
@@ -84,7 +78,7 @@ mod tests {
 
     fn report(term: u64, voters: &[NodeId]) -> TermReport {
         TermReport {
-            leader: LeaderId::lowest_of(term),
+            leader: LeaderId { term, node: 0 },
             voters: vec![voters.to_vec()],
         }
     }
@@ -161,7 +155,7 @@ mod tests {
     fn each_set_of_a_change_under_way_counts() {
         let mut term_reports = TermReports::default();
         let both = |term| TermReport {
-            leader: LeaderId::lowest_of(term),
+            leader: LeaderId { term, node: 0 },
             voters: vec![vec![1, 2, 9], vec![1, 4, 9]],
         };
         term_reports.record(1, both(7));
@@ -169,15 +163,5 @@ mod tests {
         assert!(!term_reports.may_follow(9, 1, 7));
         term_reports.record(4, both(7));
         assert!(term_reports.may_follow(9, 1, 7));
-    }
-
-    #[test]
-    fn releases_before_are_followed_as_they_were() {
-        let mut term_reports = TermReports::default();
-        term_reports.record_legacy_peer(1);
-        assert!(term_reports.may_follow(9, 1, 1));
-        term_reports.record(2, report(4, &[1, 2, 9]));
-        assert!(!term_reports.may_follow(9, 1, 3));
-        assert!(term_reports.may_follow(9, 2, 4));
     }
 }

@@ -22,13 +22,13 @@ use openraft::{OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 use crate::env::blocking::blocking;
 use crate::env::random;
 use crate::protocol::ids::group_name;
-use crate::raft::rounds::{self, Rounds};
+use crate::raft::rounds::Rounds;
 use crate::raft::rpc::{Request, Response};
 use crate::raft::snapshot::{ChunkReader, SnapshotData};
 use crate::raft::state_machine::AppliedState;
 use crate::raft::transfers::Progress;
 use crate::raft::type_config::{PeerNode, SnapshotMeta, TypeConfig, Vote};
-use crate::replica::{NodeId, since};
+use crate::replica::NodeId;
 use crate::transport::{CallError, Transport};
 
 use super::accepted_loss::LongerLog;
@@ -173,20 +173,11 @@ impl Caller {
             .entries
             .last()
             .map_or(prev, |entry| Some(entry.log_id()));
-        let peer_has = |version| {
-            self.transport
-                .as_ref()
-                .is_some_and(|transport| transport.version(self.target) >= version)
-        };
         // openraft awaits the first request of a stream before it starts another stream. So only an
         // update that directly follows entries may get a late response.
-        let request = if follows_entries
-            && rpc.entries.is_empty()
-            && peer_has(since::COMMIT_UPDATES)
-        {
+        let request = if follows_entries && rpc.entries.is_empty() {
             Request::CommitUpdate(rpc)
         } else if matches!(&rpc.entries[..], [entry] if self.rounds.includes(self.group, entry.index()))
-            && peer_has(rounds::SINCE)
         {
             Request::RoundAppend(rpc)
         } else {
@@ -295,16 +286,7 @@ impl Caller {
                 .insert(self.target, meta.last_log_id.map_or(0, |id| id.index()));
             return Err(Unreachable::from_string("this replica has damaged messages").into());
         }
-        let takes_offers = self
-            .transport
-            .as_ref()
-            .is_some_and(|transport| transport.version(self.target) >= since::SNAPSHOT_OFFERS);
-        let Some(store) = self
-            .applied
-            .as_ref()
-            .filter(|_| takes_offers)
-            .map(|applied| applied.store())
-        else {
+        let Some(store) = self.applied.as_ref().map(|applied| applied.store()) else {
             return Ok(());
         };
         let bytes = blocking(move || store.snapshot_bytes())

@@ -10,15 +10,15 @@ use openraft::storage::RaftLogStorage;
 use crate::raft::messages::Election;
 use crate::raft::rpc::{Request, Response, execute};
 use crate::raft::type_config::{Vote, Voters};
-use crate::replica::{NodeId, since};
+use crate::replica::NodeId;
 
 use super::Group;
 
 impl Group {
     /// The silence that ends this leader's short lease. `None` if it relies on its whole Raft
-    /// lease, as the leader of `meta` and older releases do.
+    /// lease, as the leader of `meta` does.
     fn short_lease_ms(&self, leader: NodeId) -> Option<u64> {
-        let keeps_to_it = self.transport.as_ref()?.version(leader) >= since::SHORT_LEASES;
+        let keeps_to_it = self.transport.as_ref()?.has_met(leader);
         self.short_lease
             .as_ref()
             .filter(|_| keeps_to_it)

@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use parking_lot::Mutex;
 
 use crate::env::clock::monotonic_ms;
-use crate::replica::{NodeId, since};
+use crate::replica::NodeId;
 use crate::storage::identity::DataVersion;
 use crate::transport::Transport;
 
@@ -42,13 +42,8 @@ struct Responses {
 }
 
 impl Responses {
-    /// Peers of older releases never respond.
-    fn lacks(&self, transport: &Transport, peer: NodeId) -> bool {
-        !self.from.contains(&peer) && !(1..since::REFILLS).contains(&transport.version(peer))
-    }
-
     fn awaits(&self, transport: &Transport, peer: NodeId) -> bool {
-        self.lacks(transport, peer)
+        !self.from.contains(&peer)
             && (transport.connected(peer)
                 || self
                     .dialed_ms
@@ -92,8 +87,8 @@ impl DataCheck {
     }
 
     /// Whether the peer has yet to respond.
-    pub fn lacks(&self, transport: &Transport, peer: NodeId) -> bool {
-        self.responses.lock().lacks(transport, peer)
+    pub fn lacks(&self, peer: NodeId) -> bool {
+        !self.responses.lock().from.contains(&peer)
     }
 
     /// Whether a member that may be reachable has yet to respond.
@@ -122,20 +117,16 @@ impl DataCheck {
 
     /// Whether a call from or to `peer` must be refused for now.
     pub fn blocks(&self, transport: &Transport, peer: NodeId, is_for_election: bool) -> bool {
-        // A peer that was rolled back cannot report that its data is set aside.
-        let has_diverged = || {
-            self.has_diverged(peer) && !(1..since::DATA_HISTORY).contains(&transport.version(peer))
-        };
         if self.is_over() {
-            return has_diverged();
+            return self.has_diverged(peer);
         }
         let is_early = if is_for_election {
-            self.lacks(transport, peer) || self.is_waiting(transport)
+            self.lacks(peer) || self.is_waiting(transport)
         } else {
             self.responses.lock().awaits(transport, peer)
         };
         // Read last, because the response that ends the wait may be the one that finds the data
         // stale.
-        is_early || self.witness().is_some() || has_diverged()
+        is_early || self.witness().is_some() || self.has_diverged(peer)
     }
 }

@@ -16,7 +16,7 @@ use crate::env::clock::monotonic_ms;
 use crate::group::Group;
 use crate::protocol::control::Control;
 use crate::raft::type_config::Voters;
-use crate::replica::{NodeId, since};
+use crate::replica::NodeId;
 use crate::state::ClusterState;
 use crate::visibility::lag::behind_ms;
 use crate::visibility::tracker::Tracker;
@@ -54,11 +54,7 @@ struct Link {
 }
 
 fn links(node: &ClusterState) -> Vec<Link> {
-    let Some(transport) = node
-        .transport
-        .as_ref()
-        .filter(|_| node.cluster_version() >= since::MAJORITY_LEASES)
-    else {
+    let Some(transport) = &node.transport else {
         return Vec::new();
     };
     let answers = node.visibility.read(Tracker::answers);

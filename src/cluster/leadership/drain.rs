@@ -10,8 +10,8 @@ use std::time::Duration;
 use crate::env::clock::{monotonic_ms, sleep_aligned};
 use crate::group::Group;
 use crate::protocol::control::Control;
+use crate::replica::NodeId;
 use crate::replica::meta::MetaCommand;
-use crate::replica::{NodeId, since};
 use crate::state::ClusterState;
 use crate::state::queries::propose_meta;
 use crate::transport::QUIET_MS;
@@ -50,9 +50,7 @@ pub async fn run(node: Arc<ClusterState>) {
         {
             announced_ms = draining.then_some(now_ms);
             if let Some(transport) = &node.transport {
-                transport.broadcast(|version| {
-                    (version >= since::EXTENDED_CONTROL).then_some(Control::Draining { draining })
-                });
+                transport.broadcast_control(&Control::Draining { draining });
             }
         }
         tokio::select! {

@@ -12,7 +12,7 @@ use crate::group::Group;
 use crate::protocol::control::{Control, LeaderId};
 use crate::protocol::ids::{group_name, node_id};
 use crate::raft::type_config::Voters;
-use crate::replica::{NodeId, since};
+use crate::replica::NodeId;
 use crate::state::ClusterState;
 use crate::state::queries::{leaderless, names, reachability};
 
@@ -137,7 +137,8 @@ impl Pending<'_> {
         if leader.node == node.id {
             hand_over(node, self.group, to).await
         } else {
-            ask(node, leader.node, self.group, to)
+            ask(node, leader.node, self.group, to);
+            Ok(())
         }
     }
 }
@@ -251,9 +252,7 @@ async fn hand_over(node: &ClusterState, group: &Group, to: Option<NodeId>) -> Re
             Ok(())
         };
     }
-    if transport.version(successor) >= since::EXTENDED_CONTROL {
-        transport.send_control(successor, Control::KeepLeading { group: group.index });
-    }
+    transport.send_control(successor, Control::KeepLeading { group: group.index });
     group
         .raft
         .trigger()
@@ -262,30 +261,11 @@ async fn hand_over(node: &ClusterState, group: &Group, to: Option<NodeId>) -> Re
         .map_err(|error| error.to_string())
 }
 
-fn ask(
-    node: &ClusterState,
-    leader: NodeId,
-    group: &Group,
-    to: Option<NodeId>,
-) -> Result<(), String> {
-    let Some(transport) = &node.transport else {
-        return Ok(());
-    };
-    if transport.version(leader) < since::EXTENDED_CONTROL {
-        return Err(format!(
-            "{} leads group {} and runs an older release; run the command on that node",
-            node.name_of(leader),
-            group_name(group.index)
-        ));
+fn ask(node: &ClusterState, leader: NodeId, group: &Group, to: Option<NodeId>) {
+    if let Some(transport) = &node.transport {
+        let group = group.index;
+        transport.send_control(leader, Control::Transfer { group, to });
     }
-    transport.send_control(
-        leader,
-        Control::Transfer {
-            group: group.index,
-            to,
-        },
-    );
-    Ok(())
 }
 
 /// Handles a transfer request that a peer forwarded.

@@ -26,7 +26,7 @@ use crate::protocol::control::Control;
 use crate::protocol::ids::node_id;
 use crate::raft::PeerNode;
 use crate::raft::type_config::Voters;
-use crate::replica::{NodeId, since};
+use crate::replica::NodeId;
 use crate::state::{ClusterState, members};
 use crate::transport::PeerView;
 
@@ -109,7 +109,7 @@ async fn bootstrap_or_join(node: &ClusterState) -> Result<(), ClusterError> {
         }
         if join_sent.is_none_or(|at| at.elapsed() >= JOIN_INTERVAL) {
             join_sent = Some(Instant::now());
-            transport.broadcast(|version| Some(join(node, version)));
+            transport.broadcast_control(&join(node, transport));
         }
         if known.is_some() {
             continue;
@@ -275,16 +275,25 @@ enum Step {
     Join,
 }
 
-/// `bootstrap_node` is set if this node voted for a reachable node. It holds that node's report
-/// (`None` if another node reported the cluster) and its protocol version.
-fn step(bootstrap_node: Option<(Option<Source>, u16)>, asked: Duration) -> Step {
+/// What the node that this node voted for has said about the cluster.
+#[derive(Debug, Clone, Copy)]
+enum BootstrapNode {
+    /// This node voted for no other node, or cannot reach it.
+    Absent,
+    /// Another node has reported the cluster.
+    Silent,
+    Reports(Source),
+}
+
+fn step(bootstrap_node: BootstrapNode, asked: Duration) -> Step {
     match bootstrap_node {
-        Some((Some(Source::Founded), _)) => Step::Keep,
-        // Older releases do not report whether they bootstrapped the cluster.
-        Some((Some(_), version)) if (1..since::EXTENDED_CONTROL).contains(&version) => Step::Keep,
-        Some((Some(Source::Joined), _)) | None => Step::Join,
-        Some((Some(Source::Hello) | None, _)) if asked < BOOTSTRAP_NODE_WAIT => Step::Ask,
-        Some(_) => Step::Join,
+        BootstrapNode::Reports(Source::Founded) => Step::Keep,
+        BootstrapNode::Reports(Source::Hello) | BootstrapNode::Silent
+            if asked < BOOTSTRAP_NODE_WAIT =>
+        {
+            Step::Ask
+        }
+        _ => Step::Join,
     }
 }
 
@@ -305,15 +314,11 @@ pub async fn on_cluster_seen(
         .promised_to
         .map(|name| node_id(&name))
         .filter(|bootstrap_node| *bootstrap_node != node.id);
-    let bootstrap_node = promised_to
-        .filter(|bootstrap_node| *bootstrap_node == from || node.is_connected_to(*bootstrap_node))
-        .map(|bootstrap_node| {
-            let version = node
-                .transport
-                .as_ref()
-                .map_or(0, |transport| transport.version(bootstrap_node));
-            ((bootstrap_node == from).then_some(source), version)
-        });
+    let bootstrap_node = match promised_to {
+        Some(promised) if promised == from => BootstrapNode::Reports(source),
+        Some(promised) if node.is_connected_to(promised) => BootstrapNode::Silent,
+        _ => BootstrapNode::Absent,
+    };
     let asked = node
         .cluster_seen_at
         .lock()
@@ -409,14 +414,9 @@ async fn initialise(
             .into_values()
             .map(|member| (member.name, member.address))
             .collect();
-        transport.broadcast(|version| {
-            let id = id.clone();
-            let members = members.clone();
-            Some(if version >= since::EXTENDED_CONTROL {
-                Control::Founded { id, members }
-            } else {
-                Control::Cluster { id, members }
-            })
+        transport.broadcast_control(&Control::Founded {
+            id: id.clone(),
+            members,
         });
         elect(node).await?;
     }
@@ -470,34 +470,13 @@ mod tests {
         let soon = Duration::ZERO;
         let late = BOOTSTRAP_NODE_WAIT;
         let cases = [
-            (None, soon, Step::Join),
-            (
-                Some((Some(Source::Founded), since::EXTENDED_CONTROL)),
-                late,
-                Step::Keep,
-            ),
-            (
-                Some((Some(Source::Joined), since::EXTENDED_CONTROL)),
-                soon,
-                Step::Join,
-            ),
-            (
-                Some((Some(Source::Hello), since::EXTENDED_CONTROL)),
-                soon,
-                Step::Ask,
-            ),
-            (
-                Some((Some(Source::Hello), since::EXTENDED_CONTROL)),
-                late,
-                Step::Join,
-            ),
-            (Some((None, since::EXTENDED_CONTROL)), soon, Step::Ask),
-            (Some((None, since::EXTENDED_CONTROL)), late, Step::Join),
-            (
-                Some((Some(Source::Joined), since::EXTENDED_CONTROL - 1)),
-                soon,
-                Step::Keep,
-            ),
+            (BootstrapNode::Absent, soon, Step::Join),
+            (BootstrapNode::Reports(Source::Founded), late, Step::Keep),
+            (BootstrapNode::Reports(Source::Joined), soon, Step::Join),
+            (BootstrapNode::Reports(Source::Hello), soon, Step::Ask),
+            (BootstrapNode::Reports(Source::Hello), late, Step::Join),
+            (BootstrapNode::Silent, soon, Step::Ask),
+            (BootstrapNode::Silent, late, Step::Join),
         ];
         for (bootstrap_node, asked, expected) in cases {
             assert_eq!(

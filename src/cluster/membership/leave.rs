@@ -16,8 +16,8 @@ use crate::leadership::drain;
 use crate::protocol::control::Control;
 use crate::protocol::ids::group_name;
 use crate::raft::type_config::Voters;
+use crate::replica::NodeId;
 use crate::replica::meta::MetaCommand;
-use crate::replica::{NodeId, since};
 use crate::state::queries::{propose_meta, reachability};
 use crate::state::{ClusterState, members};
 
@@ -178,7 +178,7 @@ async fn depart(node: &Arc<ClusterState>, report: &impl Fn(String)) -> Result<()
     }
     let mut last = "no peer is reachable".to_owned();
     while Instant::now() < until {
-        match helper(node)? {
+        match helper(node) {
             Some((peer, name)) => {
                 report(format!("is being removed from all groups by {name}"));
                 last = format!("{name} has not finished");
@@ -199,10 +199,8 @@ async fn depart(node: &Arc<ClusterState>, report: &impl Fn(String)) -> Result<()
 }
 
 /// Picks the peer that removes this node: the leader of `meta` if possible, or else any live peer.
-fn helper(node: &ClusterState) -> Result<Option<(NodeId, String)>, LeaveError> {
-    let Some(transport) = &node.transport else {
-        return Ok(None);
-    };
+fn helper(node: &ClusterState) -> Option<(NodeId, String)> {
+    let transport = node.transport.as_ref()?;
     let leader = node
         .meta_group()
         .view()
@@ -213,16 +211,8 @@ fn helper(node: &ClusterState) -> Result<Option<(NodeId, String)>, LeaveError> {
         .filter(|(id, member)| *id != node.id && member.alive && transport.connected(*id))
         .map(|(id, _)| id)
         .collect();
-    let able: Vec<NodeId> = alive
-        .iter()
-        .copied()
-        .filter(|peer| transport.version(*peer) >= since::EXTENDED_CONTROL)
-        .collect();
-    if able.is_empty() && !alive.is_empty() {
-        return Err(LeaveError::Release);
-    }
     let chosen = leader
-        .filter(|leader| able.contains(leader))
-        .or(able.first().copied());
-    Ok(chosen.map(|peer| (peer, node.name_of(peer))))
+        .filter(|leader| alive.contains(leader))
+        .or(alive.first().copied());
+    chosen.map(|peer| (peer, node.name_of(peer)))
 }

@@ -66,10 +66,11 @@ use crate::protocol::control::{Control, LeaderId};
 use crate::protocol::ids::node_id;
 use crate::raft::PeerNode;
 use crate::raft::type_config::Voters;
+use crate::replica::NodeId;
 use crate::replica::meta::{Member, MetaCommand};
-use crate::replica::{NodeId, since};
 use crate::state::queries::propose_meta;
 use crate::state::{ClusterState, members};
+use crate::transport::Transport;
 
 use bootstrap::{Source, cast_vote, on_cluster_seen};
 
@@ -205,8 +206,7 @@ fn send_cluster(node: &ClusterState, to: NodeId, id: String) {
         .map(|member| (member.name, member.address))
         .collect();
     if let Some(transport) = &node.transport {
-        let bootstrapped = bootstrap::bootstrapped_itself(node)
-            && transport.version(to) >= since::EXTENDED_CONTROL;
+        let bootstrapped = bootstrap::bootstrapped_itself(node);
         transport.send_control(
             to,
             if bootstrapped {
@@ -250,43 +250,24 @@ fn ask_to_join(node: &ClusterState) {
     let Some(transport) = &node.transport else {
         return;
     };
-    for group in node.groups.iter().filter(|group| !group.may_vote()) {
-        let older = transport
-            .peers()
-            .into_iter()
-            .filter(|peer| (1..since::EXTENDED_CONTROL).contains(&transport.version(peer.id)));
-        older.for_each(|peer| group.term_reports().record_legacy_peer(peer.id));
-    }
     if node
         .groups
         .iter()
         .any(|group| !group.may_vote() || misses(node, group))
     {
         last_copy::announce_quarantine(node, transport);
-        transport.broadcast(|version| Some(join(node, version)));
+        transport.broadcast_control(&join(node, transport));
     }
 }
 
-/// This node's join request, in the form that a peer of protocol `version` understands.
-pub fn join(node: &ClusterState, version: u16) -> Control {
-    let name = node.settings.node_name.clone();
-    let address = node.settings.advertised.clone();
-    match &node.transport {
-        Some(transport) if version >= since::EXTENDED_CONTROL => {
-            let groups = node
-                .groups
-                .iter()
-                .filter(|group| !group.may_vote())
-                .map(|group| group.index)
-                .collect();
-            Control::JoinEmpty {
-                name,
-                address,
-                process: transport.process(),
-                groups,
-            }
-        }
-        _ => Control::Join { name, address },
+/// This node's join request.
+pub fn join(node: &ClusterState, transport: &Transport) -> Control {
+    let empty = node.groups.iter().filter(|group| !group.may_vote());
+    Control::JoinEmpty {
+        name: node.settings.node_name.clone(),
+        address: node.settings.advertised.clone(),
+        process: transport.process(),
+        groups: empty.map(|group| group.index).collect(),
     }
 }
 
@@ -336,11 +317,7 @@ async fn allow_votes(node: &ClusterState) {
         let view = group.view();
         let applied = group.applied_index();
         let caught_up = view.reachable && view.caught_up;
-        if caught_up
-            && group
-                .counts_from()
-                .map_or_else(|| leader_is_older(node, group), |index| applied >= index)
-        {
+        if caught_up && group.counts_from().is_some_and(|index| applied >= index) {
             group.set_may_vote(true);
         } else if !view.reachable && node.operator.loss_accepted.lock().contains(&group.index) {
             tracing::warn!(
@@ -415,17 +392,6 @@ async fn store_other_members(node: &ClusterState) {
     }
 }
 
-/// Whether the leader's release sends no `Control::Counted` and this replica has caught up. In that
-/// case, catching up is enough to vote.
-fn leader_is_older(node: &ClusterState, group: &Group) -> bool {
-    let Some((transport, leader)) = node.transport.as_ref().zip(group.view().reachable_leader())
-    else {
-        return false;
-    };
-    let version = transport.version(leader);
-    version > 0 && version < since::EXTENDED_CONTROL && group.lag() == 0
-}
-
 /// Handles `Control::Counted`, if it comes from the leader and is meant for this process.
 pub fn counted(node: &ClusterState, from: NodeId, group: u16, index: u64, process: u64) {
     let meant = node
@@ -452,16 +418,7 @@ pub fn send_terms(node: &ClusterState, to: NodeId, process: u64, groups: &[u16])
     };
     let groups: Vec<_> = groups.iter().filter_map(term_report).collect();
     if let Some(transport) = node.transport.as_ref().filter(|_| !groups.is_empty()) {
-        let report = if transport.version(to) >= since::LEADER_IDS {
-            Control::LeaderIds { process, groups }
-        } else {
-            let groups = groups
-                .into_iter()
-                .map(|(group, leader, voters)| (group, leader.term, voters))
-                .collect();
-            Control::Terms { process, groups }
-        };
-        transport.send_control(to, report);
+        transport.send_control(to, Control::LeaderIds { process, groups });
     }
 }
 
@@ -525,7 +482,6 @@ pub fn admit(node: &Arc<ClusterState>, from: NodeId, peer: PeerNode, empty: Opti
 
 /// Completes joint membership changes that were left after their first step, in the groups this
 /// node leads. Until then, a commit needs majorities of both the old and the new voters.
-/// Older releases take two steps even to add or remove one voter.
 fn finish_changes(node: &ClusterState) {
     for group in node
         .groups

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use crate::env::clock::sleep_aligned;
 use crate::protocol::control::Control;
-use crate::replica::{NodeId, since};
+use crate::replica::NodeId;
 use crate::state::ClusterState;
 use crate::state::peers::{NodeInfo, StopRequest};
 
@@ -42,7 +42,7 @@ pub async fn run(node: Arc<ClusterState>) {
                 .get(&peer.id)
                 .is_some_and(|(at, when)| *at == epoch && when.elapsed() < RETRY_INTERVAL);
             if !known
-                && transport.version(peer.id) >= since::EXTENDED_CONTROL
+                && transport.has_met(peer.id)
                 && let Ok(text) = serde_json::to_string(&info)
                 && transport.send_control(peer.id, Control::About(text))
             {
@@ -103,13 +103,12 @@ pub fn any_peer_setting(node: &ClusterState, names: &[&str], check: impl Fn(&str
 
 /// Whether the info of all reachable members has arrived.
 pub fn has_all(node: &ClusterState) -> bool {
-    let Some(transport) = &node.transport else {
+    if node.transport.is_none() {
         return true;
-    };
+    }
     let is_missing = |id: NodeId| {
         id != node.id
             && node.is_connected_to(id)
-            && transport.version(id) >= since::EXTENDED_CONTROL
             && !node.operator.peer_info.lock().contains_key(&id)
     };
     // Until the node is ready, it may not know the members.

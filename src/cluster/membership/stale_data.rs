@@ -67,7 +67,7 @@ pub fn ask(node: &ClusterState, peer: NodeId) {
     else {
         return;
     };
-    if node.data_check.lacks(transport, peer) {
+    if node.data_check.lacks(peer) {
         transport.send_urgent_control(
             peer,
             Control::AskKnownData {

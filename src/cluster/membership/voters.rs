@@ -4,9 +4,6 @@
 //! for its promotion with a join request, which also tells the leader that its replica is not
 //! empty. Once all chosen nodes vote, the leader demotes the others. Learners hold all data, so no
 //! data moves.
-//!
-//! `meta` has no zones below cluster version 7. The choice is then that of older releases, so
-//! leaders of different releases agree.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,7 +17,7 @@ use crate::group::Group;
 use crate::group::placement::{Candidates, VOTERS_MAX, placement};
 use crate::leadership::drain;
 use crate::raft::type_config::Voters;
-use crate::replica::{NodeId, since};
+use crate::replica::NodeId;
 use crate::state::ClusterState;
 use crate::state::queries::voters;
 
@@ -84,7 +81,7 @@ fn surplus_voter(node: &ClusterState, group: &Group) -> Option<NodeId> {
         is_available,
     )?;
     debug_assert!(surplus != node.id, "placement keeps the leader");
-    (node.cluster_version() >= since::ZONES && zones::are_recorded(node)).then_some(surplus)
+    (node.has_supported_version() && zones::are_recorded(node)).then_some(surplus)
 }
 
 /// The next voter to demote, once all of `placed` vote. An available voter stays while another

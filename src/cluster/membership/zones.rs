@@ -11,7 +11,7 @@ use crate::env::clock::sleep_aligned;
 use crate::group::placement::{Candidates, Zones, critical_zone, placement};
 use crate::protocol::ids::META_GROUP;
 use crate::raft::Payload;
-use crate::replica::{NodeId, since};
+use crate::replica::NodeId;
 use crate::state::ClusterState;
 use crate::state::queries::write_meta;
 
@@ -23,7 +23,7 @@ pub async fn run(node: Arc<ClusterState>) {
     let mut lasting = LastingWarning::default();
     loop {
         sleep_aligned(POLL_INTERVAL).await;
-        if node.meta_group().view().leads && node.cluster_version() >= since::ZONES {
+        if node.meta_group().view().leads && node.has_supported_version() {
             let changes = unrecorded(&node);
             if !changes.is_empty() {
                 write_meta(&node, Payload::Zones(changes)).await;
@@ -95,11 +95,6 @@ pub fn warning(node: &ClusterState) -> Option<String> {
     let zones = known(node, members.iter().copied());
     if zones.is_empty() || members.len() == 1 {
         return None;
-    }
-    if node.cluster_version() < since::ZONES {
-        return Some(
-            "zones have no effect until all members run a release that supports them".to_owned(),
-        );
     }
     critical_zone_warning(&Candidates {
         members,

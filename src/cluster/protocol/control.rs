@@ -67,8 +67,7 @@ pub enum Control {
     /// A failure report: the sender found a member's process gone. Includes the sender's log ends
     /// for the groups that member led.
     Gone { node: NodeId, log_ends: LogEnds },
-    /// For the receiver's `process`, which started empty: (group, term, voter sets) as the sender
-    /// knows them. See `group::empty_replica`.
+    /// Not sent any more. `LeaderIds` has replaced it.
     Terms {
         process: u64,
         groups: Vec<(u16, u64, Vec<Vec<NodeId>>)>,
@@ -79,7 +78,8 @@ pub enum Control {
         id: String,
         members: Vec<(String, String)>,
     },
-    /// Replaces `Terms` from protocol `since::LEADER_IDS` on: (group, leader id, voter sets).
+    /// For the receiver's `process`, which started empty: (group, leader id, voter sets) as the
+    /// sender knows them. See `group::empty_replica`.
     LeaderIds {
         process: u64,
         groups: Vec<(u16, LeaderId, Vec<Vec<NodeId>>)>,
@@ -171,17 +171,6 @@ pub struct PeerAddress {
 pub struct LeaderId {
     pub term: u64,
     pub node: NodeId,
-}
-
-impl LeaderId {
-    /// The id that is not above any leader of the term. Stands in for the report of a peer that
-    /// sends only terms.
-    pub fn lowest_of(term: u64) -> Self {
-        Self {
-            term,
-            node: NodeId::MIN,
-        }
-    }
 }
 
 /// The last entry of each group, by group index. `None` for an empty log.

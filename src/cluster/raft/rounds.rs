@@ -14,8 +14,6 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 use troupemq_core::token_bucket::TokenBucket;
 
-/// The node protocol that has `Request::RoundAppend`.
-pub const SINCE: u16 = 9;
 /// The time from one round to the next, unless clients are waiting. Timers add about 1 ms.
 const INTERVAL: Duration = Duration::from_millis(9);
 /// Waiting clients can start rounds far more often. A shard without such clients joins none for

@@ -47,15 +47,13 @@ pub enum Request {
         #[serde(with = "encoding")]
         last_log_id: Option<LogId>,
     },
-    /// Asks for copies of messages that are damaged on the sender's disk. Needs protocol
-    /// `since::REPAIR`.
+    /// Asks for copies of messages that are damaged on the sender's disk.
     ReadCopies(CopyRequest),
     /// An append that only raises the commit index. The leader learns nothing from its success, so
     /// that response may wait for the next one. The receiving transport passes it on as `Append`.
-    /// Needs protocol `since::COMMIT_UPDATES`.
     CommitUpdate(#[serde(with = "encoding")] AppendEntriesRequest<TypeConfig>),
     /// An append whose entry is part of a round (see `rounds`). The receiver passes it on as
-    /// `Append`. Needs protocol `rounds::SINCE`.
+    /// `Append`.
     RoundAppend(#[serde(with = "encoding")] AppendEntriesRequest<TypeConfig>),
 }
 

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 
 use super::install_turns::InstallTurns;
 use super::log_copies::AppliedEntries;
-use crate::replica::{ReadError, ShardId, State, StoredRecords, since};
+use crate::replica::{ReadError, ShardId, State, StoredRecords};
 use crate::storage::repair::Scanned;
 use crate::storage::state::{Reads, Summarize};
 use crate::storage::{StateStore, Storage, StorageError};
@@ -19,7 +19,7 @@ type VersionSource = OnceLock<Box<dyn Fn() -> u16 + Send + Sync>>;
 pub struct Disk {
     pub(super) store: Arc<dyn StateStore>,
     storage: Weak<Storage>,
-    pub(super) cluster_version: Arc<VersionSource>,
+    pub(super) cluster_version: VersionSource,
     pub(super) resident_bytes_max: usize,
     pub(super) applied: Mutex<AppliedEntries>,
     pub(super) install_turns: Arc<InstallTurns>,
@@ -34,7 +34,7 @@ impl Disk {
         Self {
             store,
             storage: Arc::downgrade(storage),
-            cluster_version: Arc::default(),
+            cluster_version: OnceLock::new(),
             resident_bytes_max,
             applied: Mutex::default(),
             install_turns: Arc::default(),
@@ -55,7 +55,6 @@ impl Disk {
         Arc::new(Records {
             store: Arc::clone(&self.store),
             storage: Weak::clone(&self.storage),
-            cluster_version: Arc::clone(&self.cluster_version),
             incoming,
             installed,
         })
@@ -131,7 +130,6 @@ fn beyond_repair(shard: ShardId, error: impl std::fmt::Display) -> StorageError 
 pub(super) struct Records {
     store: Arc<dyn StateStore>,
     storage: Weak<Storage>,
-    cluster_version: Arc<VersionSource>,
     /// Holds a received state until it replaces the current one.
     incoming: Option<Arc<dyn Reads>>,
     pub(super) installed: AtomicBool,
@@ -179,11 +177,7 @@ impl StoredRecords for Records {
     }
 
     fn has_repair(&self) -> bool {
-        self.is_only_copy()
-            || self
-                .cluster_version
-                .get()
-                .is_some_and(|version| version() >= since::REPAIR)
+        true
     }
 }
 

@@ -16,7 +16,7 @@ use crate::raft::TypeConfig;
 use crate::raft::rpc::{Request, Response};
 use crate::raft::transfers::{LOG_INTERVAL, Shortage};
 use crate::raft::type_config::{Entry, LogId};
-use crate::replica::{NodeId, since};
+use crate::replica::NodeId;
 use crate::shard::install_turns::{fits_beside_snapshot, is_memory_short};
 
 use super::{ClusterState, is_behind};
@@ -202,7 +202,7 @@ impl ClusterState {
     async fn drop_copy(self: &Arc<Self>, group: &Group, committed: LogId) {
         let node = Arc::clone(self);
         let is_unused = move || node.is_unused();
-        if self.cluster_version() < since::SNAPSHOT_OFFERS || !is_unused() {
+        if !self.has_supported_version() || !is_unused() {
             return;
         }
         match group.drop_copy(committed, is_unused).await {

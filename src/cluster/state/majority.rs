@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use crate::env::clock::{monotonic_ms, sleep_aligned};
 use crate::group::Group;
 use crate::protocol::control::Control;
-use crate::replica::{NodeId, since};
+use crate::replica::NodeId;
 
 use super::ClusterState;
 
@@ -115,10 +115,8 @@ pub async fn report_to_followers(node: Arc<ClusterState>) {
             .map(|(index, _)| *index)
             .collect();
         if has_reported || !groups.is_empty() {
-            transport.broadcast(|version| {
-                (version >= since::ZONES).then(|| Control::NoMajority {
-                    groups: groups.clone(),
-                })
+            transport.broadcast_control(&Control::NoMajority {
+                groups: groups.clone(),
             });
         }
         previous = current;

@@ -12,7 +12,7 @@ use crate::protocol::ids::group_name;
 use crate::raft::Payload;
 use crate::raft::type_config::Voters;
 use crate::replica::meta::MetaCommand;
-use crate::replica::{Command, NodeId, since};
+use crate::replica::{Command, NodeId};
 
 use super::ClusterState;
 
@@ -118,16 +118,9 @@ pub fn names(groups: &[&Arc<Group>]) -> String {
 }
 
 impl ClusterState {
-    /// The time that messages to and from a peer use, minus this node's wall clock. Each side
+    /// The time that messages to and from peers use, minus this node's wall clock. Each side
     /// converts with its own skew, so the two wall clocks need not agree.
-    pub(crate) fn link_skew_ms(&self, peer: NodeId) -> i64 {
-        let converts = self
-            .transport
-            .as_ref()
-            .is_some_and(|transport| transport.version(peer) >= since::LINK_TIME);
-        self.shards
-            .first()
-            .filter(|_| converts)
-            .map_or(0, |shard| shard.clock.skew_ms())
+    pub(crate) fn link_skew_ms(&self) -> i64 {
+        self.shards.first().map_or(0, |shard| shard.clock.skew_ms())
     }
 }

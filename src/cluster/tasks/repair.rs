@@ -21,7 +21,7 @@ use crate::env::clock::sleep_aligned;
 use crate::group::Group;
 use crate::raft::rpc::{CopyRequest, CopySource, MessageCopy, Request, Response};
 use crate::replica::repair::{Source, Wanted, channel_placeholder};
-use crate::replica::{Command, NodeId, since};
+use crate::replica::{Command, NodeId};
 use crate::shard::Shard;
 use crate::state::ClusterState;
 use crate::state::damage::{APPLIED_IN_QUARANTINE, PAUSE_WAIT};
@@ -350,7 +350,7 @@ impl Replica<'_> {
                 .node
                 .transport
                 .as_ref()
-                .filter(|peers| peers.version(peer) >= since::REPAIR)
+                .filter(|peers| peers.has_met(peer))
             else {
                 return Ok(None);
             };
@@ -530,11 +530,6 @@ impl Replica<'_> {
     }
 
     async fn discard(&self, command: Command) -> std::io::Result<()> {
-        if command.since() > self.node.cluster_version() {
-            return Err(std::io::Error::other(
-                "giving up a message needs cluster version 8; finish the upgrade",
-            ));
-        }
         let outcome = self
             .shard
             .submitter

@@ -22,9 +22,7 @@ use crate::env::blocking::spawn_write;
 use crate::env::clock::{aligned_deadline, sleep_aligned};
 use crate::group::{Group, SNAPSHOT_LOG_BYTES};
 use crate::protocol::ids::META_GROUP;
-use crate::replica::{
-    Command, ExpiryBatch, Extension, Incarnation, NodeId, Position, ShardId, since,
-};
+use crate::replica::{Command, ExpiryBatch, Extension, Incarnation, NodeId, Position, ShardId};
 use crate::shard::Shard;
 use crate::state::ClusterState;
 
@@ -184,7 +182,7 @@ fn due(
     } else {
         usize::from(is_first_of_tick && !shard.is_outbox_full())
     };
-    let is_heard = node.cluster_version() < since::BYTE_LIMITS || node.hooks.reports_expiry();
+    let is_heard = node.hooks.reports_expiry();
     let batch = ExpiryBatch {
         items_max: EXPIRE_LIMIT,
         entries_max: EXPIRE_ENTRIES,
@@ -202,11 +200,7 @@ fn due(
 /// Gives the shard its leader's queue limits. Any node sets the first ones, so that they precede
 /// its clients' commands.
 fn set_limits(node: &Arc<ClusterState>, shard: &Arc<Shard>, in_flight: &Arc<Mutex<InFlight>>) {
-    let Some(wanted) = node
-        .hooks
-        .stored_limits()
-        .filter(|_| node.cluster_version() >= since::BYTE_LIMITS)
-    else {
+    let Some(wanted) = node.hooks.stored_limits() else {
         return;
     };
     let is_due = shard
@@ -228,11 +222,7 @@ fn set_limits(node: &Arc<ClusterState>, shard: &Arc<Shard>, in_flight: &Arc<Mute
 /// Like `set_limits`, for the shard's rules and the grace period.
 fn configure(node: &Arc<ClusterState>, shard: &Arc<Shard>, in_flight: &Arc<Mutex<InFlight>>) {
     let version = node.cluster_version();
-    let Some(grace_s) = node
-        .hooks
-        .grace_period_s()
-        .filter(|_| version >= since::IDENTITIES)
-    else {
+    let Some(grace_s) = node.hooks.grace_period_s() else {
         return;
     };
     let (present_version, present_grace_s) = shard.state.read().configured();
@@ -247,11 +237,7 @@ fn configure(node: &Arc<ClusterState>, shard: &Arc<Shard>, in_flight: &Arc<Mutex
 
 /// Like `set_limits`, for the time that shared subscriptions wait for their members.
 fn set_member_wait(node: &Arc<ClusterState>, shard: &Arc<Shard>, in_flight: &Arc<Mutex<InFlight>>) {
-    let Some(seconds) = node
-        .hooks
-        .member_wait_s()
-        .filter(|_| node.cluster_version() >= since::EXTENSIONS)
-    else {
+    let Some(seconds) = node.hooks.member_wait_s() else {
         return;
     };
     let is_due = shard

@@ -1,7 +1,7 @@
 //! Frames on a peer connection: a little-endian `u32` length, then that many bytes of `codec`
 //! encoding.
 //!
-//! From protocol `since::FRAME_CHECKSUMS` on, each frame after the handshake is sent with checks:
+//! Each frame after the handshake is sent with checks:
 //!
 //! ```text
 //! length | length with all bits inverted | content | CRC-32 of the content
@@ -20,7 +20,6 @@ use crate::protocol::codec::{decode, decode_small, encode_behind};
 use crate::protocol::control::{Control, Progress};
 use crate::protocol::peer_message::PeerMessage;
 use crate::raft::rpc::{Request, Response};
-use crate::replica::since;
 
 /// Largest frame; a longer one ends the connection before anything is allocated for it.
 const FRAME_BYTES_MAX: usize = 64 * 1024 * 1024;
@@ -66,12 +65,11 @@ pub enum Outbound {
     /// Replica progress. Sent on the consensus link, so that publishes do not delay it.
     Progress(Progress),
     /// The connection's number within the dialing process. It is the first frame of a message
-    /// connection, from protocol `since::EXTENDED_CONTROL` on. The receiver then ignores
-    /// connections with lower numbers, whose messages would be out of order.
+    /// connection. The receiver then ignores connections with lower numbers, whose messages would be
+    /// out of order.
     Turn(u64),
     /// The persistent sessions that the message in the next frame was routed to, as ascending
-    /// hashes of their client ids. From `since::ROUTED_SESSIONS` on, a message without it is for
-    /// none.
+    /// hashes of their client ids. A message without it is for none.
     Sessions(Vec<u64>),
 }
 
@@ -82,7 +80,7 @@ pub enum Inbound {
     Pong,
 }
 
-/// How the frames of one connection are sent.
+/// How frames are sent. Only those of the handshake have no checks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Framing {
     Unchecked,
@@ -95,15 +93,6 @@ pub(crate) enum Framing {
 struct Damaged;
 
 impl Framing {
-    /// Returns the framing of a negotiated protocol version.
-    pub(crate) fn of(version: u16) -> Self {
-        if version >= since::FRAME_CHECKSUMS {
-            Self::Checked
-        } else {
-            Self::Unchecked
-        }
-    }
-
     /// Writes the result of [`frame`] or [`message_frames`], and returns the number of bytes
     /// written. The checks are added here, because frames are queued without knowing their
     /// connection.
@@ -243,28 +232,27 @@ mod tests {
         assert_eq!(back, "hello");
     }
 
-    async fn sent(version: u16, frames: &[u8]) -> Vec<u8> {
+    async fn sent(frames: &[u8]) -> Vec<u8> {
         let mut wire = Vec::new();
         assert_eq!(
-            Framing::of(version).write(&mut wire, frames).await.unwrap(),
+            Framing::Checked.write(&mut wire, frames).await.unwrap(),
             wire.len()
         );
         wire
     }
 
     #[tokio::test]
-    async fn only_a_peer_with_protocol_8_gets_the_checks() {
+    async fn the_encoding_of_the_checks_is_fixed() {
         let frames = [frame(&7_u8).unwrap(), frame(&7_u8).unwrap()].concat();
-        assert_eq!(sent(7, &frames).await, frames);
         assert_eq!(
-            sent(8, &frames).await,
+            sent(&frames).await,
             [2, 0, 0, 0, 253, 255, 255, 255, 1, 7, 29, 182, 166, 198].repeat(2)
         );
     }
 
     #[tokio::test]
     async fn each_changed_bit_is_noticed_and_a_damaged_length_without_its_content() {
-        let wire = sent(since::FRAME_CHECKSUMS, &frame(&"hello".to_owned()).unwrap()).await;
+        let wire = sent(&frame(&"hello".to_owned()).unwrap()).await;
         assert_eq!(
             Framing::Checked
                 .read::<String>(&mut wire.as_slice())

@@ -15,7 +15,6 @@ use crate::env::clock::{aligned_deadline, monotonic_ms};
 use crate::env::socket::{Reading, Stream, Writing};
 use crate::protocol::peer_message::PeerMessage;
 use crate::raft::rpc::{Request, Response};
-use crate::replica::since;
 use crate::telemetry::PeerLinkSample;
 
 use super::bulk::Bulk;
@@ -384,8 +383,6 @@ async fn serve_link(
     class: Class,
     connection: Connection,
 ) -> Option<Connection> {
-    let sends_number =
-        |who: &Introduction| class == Class::Messages && who.version >= since::EXTENDED_CONTROL;
     let Connection {
         stream,
         who,
@@ -393,8 +390,8 @@ async fn serve_link(
         queue,
         ..
     } = connection;
-    let numbered = sends_number(&who);
-    let framing = Framing::of(who.version);
+    let numbered = class == Class::Messages;
+    let framing = Framing::Checked;
     peer.met(who);
     let link = peer.link(class);
     let encrypted = stream.is_encrypted();
@@ -421,11 +418,7 @@ async fn serve_link(
     // Switching from a working relay to a direct connection.
     let in_order = next.as_ref().is_some_and(|next| !next.replaces_silent);
     if in_order && let Some(next) = next.as_mut() {
-        next.queue = Some(link.up(
-            next.relayed,
-            next.stream.is_encrypted(),
-            sends_number(&next.who),
-        ));
+        next.queue = Some(link.up(next.relayed, next.stream.is_encrypted(), numbered));
         // Data in flight must arrive before data on the new connection.
         let _ = timeout(FINISH_MAX, finish(&mut wire, &mut queue)).await;
         tracing::info!(

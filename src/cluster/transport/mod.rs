@@ -337,11 +337,8 @@ impl Transport {
         self.send_for(node, message, Vec::new())
     }
 
-    /// Like `send`, with the message's `Outbound::Sessions` if the peer's protocol has them.
-    pub fn send_for(&self, node: NodeId, message: PeerMessage, mut sessions: Vec<u64>) -> bool {
-        if !sessions.is_empty() && self.version(node) < since::ROUTED_SESSIONS {
-            sessions.clear();
-        }
+    /// Like `send`, with the message's `Outbound::Sessions`.
+    pub fn send_for(&self, node: NodeId, message: PeerMessage, sessions: Vec<u64>) -> bool {
         let since = message.since();
         let knows = |peer: &Peer| {
             since <= VERSION_MIN || peer.who().is_some_and(|who| who.version >= since)
@@ -395,17 +392,10 @@ impl Transport {
 
     /// Sends to all connected peers whose protocol has the message.
     pub fn broadcast_control(&self, control: &Control) {
-        self.broadcast(|version| {
-            (control.since() <= version.max(VERSION_MIN)).then(|| control.clone())
-        });
-    }
-
-    /// Sends each connected peer the message that `control` returns for its protocol version.
-    pub fn broadcast(&self, control: impl Fn(u16) -> Option<Control>) {
         let peers: Vec<_> = self.peers.read().values().cloned().collect();
         for peer in peers {
-            if let Some(control) = control(peer.who().map_or(0, |who| who.version)) {
-                peer.messages.send(&Outbound::Control(control));
+            if control.since() <= peer.who().map_or(VERSION_MIN, |who| who.version) {
+                peer.messages.send(&Outbound::Control(control.clone()));
             }
         }
     }
@@ -536,6 +526,11 @@ impl Transport {
         self.peer(node)
             .and_then(|peer| peer.who())
             .map_or(0, |who| who.version)
+    }
+
+    /// Whether this process has completed a handshake with the peer.
+    pub fn has_met(&self, node: NodeId) -> bool {
+        self.version(node) > 0
     }
 
     fn spawn_links(self: &Arc<Self>, peer: &Arc<Peer>) {

@@ -19,7 +19,6 @@ use tokio::time::{Instant, timeout};
 use crate::env::clock::{monotonic_ms, sleep_aligned};
 use crate::env::socket::Stream;
 use crate::protocol::ids::node_id;
-use crate::replica::since;
 
 use super::frame::{Class, read_handshake_frame, write_frame};
 use super::handshake::{HandshakeError, Introduction};
@@ -87,7 +86,7 @@ pub(super) async fn find(transport: &Transport, peer: &Peer, class: Class) -> Op
     let others: Vec<Arc<Peer>> = transport.peers.read().values().cloned().collect();
     for via in others
         .iter()
-        .filter(|other| other.id != peer.id && other.consensus.is_direct() && speaks(other))
+        .filter(|other| other.id != peer.id && other.consensus.is_direct())
     {
         match timeout(ATTEMPT, dial(transport, via, peer, class)).await {
             Ok(Ok((stream, who))) if who.name == peer.name => {
@@ -107,11 +106,6 @@ pub(super) async fn find(transport: &Transport, peer: &Peer, class: Class) -> Op
         }
     }
     None
-}
-
-fn speaks(peer: &Peer) -> bool {
-    peer.who()
-        .is_some_and(|who| who.version >= since::EXTENDED_CONTROL)
 }
 
 async fn dial(

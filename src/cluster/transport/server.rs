@@ -138,7 +138,7 @@ async fn serve_peer(
         return;
     };
     let process = who.process;
-    let framing = Framing::of(who.version);
+    let framing = Framing::Checked;
     let source = hints::from_source(&who.address, address);
     peer.hints
         .send_if_modified(|hints| std::mem::replace(&mut hints.source, source) != source);

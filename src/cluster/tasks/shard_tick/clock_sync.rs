@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::env::clock::{sleep_aligned, wall_ms};
+use crate::env::clock::sleep_aligned;
 use crate::group::Group;
-use crate::replica::{Command, since};
+use crate::replica::Command;
 use crate::shard::Shard;
 use crate::shard::clock::PRECISE_MS;
 use crate::state::ClusterState;
@@ -43,17 +43,10 @@ pub(super) async fn run(node: &ClusterState, shard: &Shard) {
         if shard.clock.may_be_ahead() {
             measure_at = measure_at.min(measured_at + MEASURE_RETRY);
         }
-        let is_stored = node.cluster_version() >= since::CLOCK_SKEW;
-        if group.is_leader() {
-            if !is_stored {
-                // Older nodes compare shard time with their wall clocks, so it must not fall
-                // behind.
-                shard.clock.follow(wall_ms());
-            }
-        } else if !shard.clock.is_measured()
+        let is_due = !shard.clock.is_measured()
             || Instant::now() >= measure_at
-            || shard.clock.skew_ms() != measured_ms
-        {
+            || shard.clock.skew_ms() != measured_ms;
+        if is_due && !group.is_leader() {
             let is_precise = measure(shard, group)
                 .await
                 .is_some_and(|round_trip| round_trip <= ROUND_TRIP_MAX);
@@ -69,7 +62,7 @@ pub(super) async fn run(node: &ClusterState, shard: &Shard) {
         let skew_ms = shard.clock.skew_ms();
         log(shard, &mut logged_ms, skew_ms);
         let stored_ms = shard.state.read().clock_skew_ms(node.id);
-        if is_stored && stored_ms != skew_ms {
+        if stored_ms != skew_ms {
             // A failed command is repeated in the next round.
             let _ = submit(shard, group, Command::ClockSkew { skew_ms }).await;
         }
