@@ -360,15 +360,6 @@ impl Group {
                 .is_ok_and(|vote| !vote.is_some_and(is_later))
     }
 
-    /// The leader whose entries precede those that this node appended as leader in `term`. Any
-    /// leader in between committed nothing. `None` if it is not known.
-    pub fn predecessor(&self, term: u64) -> Option<NodeId> {
-        self.applied.leader_before(LeaderId {
-            term,
-            node: self.node,
-        })
-    }
-
     /// The error that stopped the replica permanently, such as a storage failure.
     pub fn failure(&self) -> Option<String> {
         let stopped = self.read_metrics(|metrics| {
@@ -750,18 +741,6 @@ impl Group {
         ago.map_or(u64::MAX, |ago| {
             u64::try_from(ago.as_millis()).unwrap_or(u64::MAX)
         })
-    }
-
-    /// Monotonic time at which this node's Raft lease ends. 0 if it does not lead.
-    pub fn led_until_ms(&self) -> u64 {
-        let metrics = self.metrics();
-        if !metrics.state.is_leader() || metrics.current_leader != Some(self.node) {
-            return 0;
-        }
-        let ago = self.acked_ms_ago(&metrics);
-        monotonic_ms()
-            .saturating_add(self.lease_ms)
-            .saturating_sub(ago)
     }
 
     /// Purges the log up to `through` if all replicas have that entry. A follower checks only

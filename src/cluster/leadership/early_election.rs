@@ -2,8 +2,7 @@
 //!
 //! A leader is silent if no link has delivered anything from its node, not even a ping, while this
 //! node was running. A busy leader whose heartbeats are late is not silent. The lease is the short
-//! one for a shard (`group::short_lease`), and the Raft lease for `meta`, on which the serving
-//! leases depend before cluster version 7.
+//! one for a shard (`group::short_lease`), and the Raft lease for `meta`.
 //!
 //! The voters stand in a fixed order, so that votes rarely split. Each first asks for pre-votes,
 //! and every voter judges the silence for itself. So one broken link causes no election. If no

@@ -21,7 +21,6 @@ use crate::replica::{Incarnation, NodeId};
 use crate::state::ClusterState;
 use crate::state::queries::propose_meta;
 use crate::transport::PeerView;
-use crate::visibility::leader_lease::GRANT_MS;
 use crate::visibility::tracker::Tracker;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -136,7 +135,6 @@ fn dead_incarnations(
         if liveness == Liveness::Alive && !node.visibility.read(has_ended) {
             continue;
         }
-        let others_may_lease = led_ms <= earlier_leases_ms(node, term, id, liveness);
         let is_dead = node.track(|tracker| {
             let is_injected =
                 liveness == Liveness::Refusing && is_serving_fault(ServingFault::RefusalEndsLease);
@@ -150,26 +148,11 @@ fn dead_incarnations(
                     term,
                     node: node.id,
                 },
-                others_may_lease,
             )
         });
         dead.extend(is_dead.then_some((id, incarnation, liveness)));
     }
     dead
-}
-
-/// Before cluster version 7: for how long after this node's election a peer may hold a lease of an
-/// earlier leader.
-fn earlier_leases_ms(node: &ClusterState, term: u64, peer: NodeId, liveness: Liveness) -> u64 {
-    // A leader grants leases only after it has committed an entry, so the last leader in the log
-    // holds no lease but its own leadership. That outlasts a fast election, and it may grant leases
-    // meanwhile.
-    let leadership_ms = node.settings.election_max_ms;
-    match (node.meta_group().predecessor(term) == Some(peer), liveness) {
-        (true, Liveness::Silent) => 0,
-        (true, _) => leadership_ms,
-        (false, _) => leadership_ms + GRANT_MS,
-    }
 }
 
 /// The observed state of an incarnation.

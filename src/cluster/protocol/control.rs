@@ -191,32 +191,24 @@ pub enum Progress {
         shard: ShardId,
         index: u64,
     },
-    /// Asks for the receiver's `Positions`.
+    /// This and the next five variants belong to an earlier lease protocol, and are ignored. They
+    /// keep the numbers of the later variants.
     Ask,
-    /// The sender's applied index per shard. It was read after the sender started to count
-    /// incarnation `counts` of the receiver, which is 0 if it counts none.
     Positions {
         counts: Incarnation,
         applied: Vec<u64>,
     },
-    /// Asks the leader of `meta` to renew the serving lease. The reply echoes the sender's
-    /// `sent_ms`.
     Renew {
         sent_ms: u64,
     },
-    /// Grants the lease to this incarnation.
     Renewed {
         sent_ms: u64,
         incarnation: Incarnation,
     },
-    /// Sent by protocols 3 to 6, and ignored: asks a lagging receiver to pause its clients.
     Hold,
-    /// Sent by protocols 3 to 6, and ignored: confirms a `Hold`.
     Held {
         incarnation: Incarnation,
     },
-    /// Replaces `Ask` from protocol `since::MAJORITY_LEASES` on, and `Renew` from that cluster
-    /// version on.
     LeaseRequest(Box<LeaseRequest>),
     LeaseReply(Box<LeaseReply>),
 }

@@ -22,7 +22,7 @@ pub struct LeaseRequest {
     /// False while the sender's messages to the receiver may be getting lost. `applied` must then
     /// release no acknowledgement.
     pub is_link_whole: bool,
-    /// The sender serves only under a majority's lease, and ignores the leases of `meta`'s leader.
+    /// Always true. Release 0.4.0 reads it as: the sender serves only under a majority's lease.
     pub needs_majority: bool,
     /// The sender's process has served clients, so it is not starting or being filled.
     pub has_served: bool,

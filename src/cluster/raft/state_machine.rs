@@ -138,8 +138,6 @@ pub struct AppliedState {
     progress: Mutex<Progress>,
     /// A copy of the position in `progress`, for answering peers during a write or an installation.
     last_applied: Mutex<Option<LogId>>,
-    /// The last change of leader among the applied entries, as (earlier, later).
-    succession: Mutex<Option<(LeaderId, LeaderId)>>,
     pub(crate) history: Mutex<History>,
     /// Set from just before the copy is dropped until a snapshot is installed.
     needs_snapshot: AtomicBool,
@@ -226,14 +224,7 @@ impl AppliedState {
                     StoredMembership::new(Some(log_id), membership.clone());
             }
         }
-        if let Some(previous) = progress
-            .applied
-            .log_id
-            .replace(log_id)
-            .filter(|previous| previous.leader_id != log_id.leader_id)
-        {
-            *self.succession.lock() = Some((leader(previous), leader(log_id)));
-        }
+        progress.applied.log_id = Some(log_id);
         let at_ms = if let EntryPayload::Normal(Payload::Shard(proposal)) = &entry.payload {
             Some(proposal.at_ms)
         } else {
@@ -257,15 +248,6 @@ impl AppliedState {
 
     pub fn last_applied(&self) -> Option<LogId> {
         *self.last_applied.lock()
-    }
-
-    /// The node whose entries directly precede those of `leader`, if that was the last change of
-    /// leader that this process applied.
-    pub fn leader_before(&self, leader: LeaderId) -> Option<NodeId> {
-        self.succession
-            .lock()
-            .filter(|(_, later)| *later == leader)
-            .map(|(earlier, _)| earlier.node)
     }
 
     /// Publishes the applied results. Writes the state first if too much is unwritten.
@@ -416,7 +398,6 @@ impl StateMachine {
             .await?
             .map_err(io::Error::other)?;
         let last_applied = applied.log_id;
-        let succession = Mutex::default();
         let progress = Mutex::new(Progress {
             applied,
             is_dropped,
@@ -430,7 +411,6 @@ impl StateMachine {
             progress,
             last_applied: Mutex::default(),
             history: Mutex::default(),
-            succession,
             needs_snapshot: is_dropped.into(),
             is_snapshot_wanted: false.into(),
             unreadable_snapshots: Mutex::default(),
@@ -709,24 +689,5 @@ mod tests {
         let (sender, position) = std::sync::mpsc::channel();
         std::thread::spawn(move || sender.send(reader.last_applied().map(|id| id.index())));
         assert_eq!(position.recv_timeout(Duration::from_secs(60)), Ok(Some(5)));
-    }
-
-    #[tokio::test]
-    async fn the_predecessor_is_the_last_leader_in_the_log_even_within_one_term() {
-        let state = stateless().await;
-        let apply = |term, node, index| {
-            apply_blank(&state, term, node, index);
-            state.leader_before(LeaderId { term, node })
-        };
-        assert_eq!(apply(7, 1, 1), None);
-        assert_eq!(apply(8, 2, 2), Some(1));
-        assert_eq!(
-            apply(8, 3, 3),
-            Some(2),
-            "not node 1, although it led in the previous term"
-        );
-        state.write().unwrap();
-        assert_eq!(apply(8, 3, 4), Some(2));
-        assert_eq!(state.leader_before(LeaderId { term: 9, node: 3 }), None);
     }
 }

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::env::clock::monotonic_ms;
 use crate::protocol::control::{LeaderId, Progress};
-use crate::replica::{NodeId, ShardId, since};
+use crate::replica::{NodeId, ShardId};
 use crate::visibility::lag::behind_ms;
 use crate::visibility::lease::Voters;
 use crate::visibility::local::Local;
@@ -97,7 +97,6 @@ impl ClusterState {
                 sets: voters.membership().get_joint_config().clone(),
             },
             may_vote: group.may_vote(),
-            needs_majority: self.cluster_version() >= since::MAJORITY_LEASES,
             lease_ms,
             applied: self.positions(),
             leaders: self

@@ -8,10 +8,10 @@ use std::time::Duration;
 use futures_util::future::{OptionFuture, join_all};
 use tokio::time::Instant;
 
-use crate::env::clock::{aligned_deadline, monotonic_ms};
+use crate::env::clock::aligned_deadline;
 use crate::protocol::control::Progress;
 use crate::protocol::lease::Phase;
-use crate::replica::{Incarnation, NodeId, ShardId, since};
+use crate::replica::{Incarnation, NodeId, ShardId};
 use crate::state::ClusterState;
 use crate::tasks::shard_tick::clock_sync;
 use crate::transport::Transport;
@@ -48,14 +48,8 @@ pub async fn run(node: Arc<ClusterState>) {
                 });
             }
             send_requests(&node, transport, tracker, &mut reported);
-            if node.cluster_version() < since::MAJORITY_LEASES {
-                renew_leader_lease(&node, transport, tracker);
-            }
             (tracker.wanted_barrier(), tracker.is_catching_up())
         });
-        if is_due || is_catching_up {
-            ask_older_peers(&node, transport);
-        }
         if barrier.is_none() && is_catching_up {
             barrier = wanted.map(|wanted| Box::pin(pass_barrier(&node, wanted)));
         }
@@ -103,60 +97,9 @@ async fn pass_barrier(node: &ClusterState, wanted: (Incarnation, u64)) {
     }
 }
 
-/// Before cluster version 7, the lease comes from the leader of `meta`.
-fn renew_leader_lease(node: &ClusterState, transport: &Transport, tracker: &mut Tracker) {
-    let meta = node.meta_group();
-    let now_ms = monotonic_ms();
-    let leases = &mut tracker.leader_leases;
-    let view = meta.view();
-    if view.leads {
-        leases.lead(meta.led_until_ms());
-    } else if let Some(leader) = view.leader.filter(|leader| *leader != node.id)
-        && leases.is_due(now_ms)
-    {
-        if !(1..since::EXTENDED_CONTROL).contains(&transport.version(leader)) {
-            node.visibility
-                .send(leader, Progress::Renew { sent_ms: now_ms });
-        } else if view.reachable {
-            // A leader with protocol 2 grants no leases and declares deaths without them.
-            leases.renew(now_ms);
-        }
-    }
-    tracker.refresh();
-}
-
-/// Asks the peers before protocol 7 for the positions that a catch-up or an acknowledgement waits
-/// for.
-fn ask_older_peers(node: &ClusterState, transport: &Transport) {
-    if node.cluster_version() >= since::MAJORITY_LEASES {
-        return;
-    }
-    let mut peers = node.visibility.late_peers(monotonic_ms());
-    node.visibility.read(|tracker| {
-        peers.extend(
-            tracker
-                .missing_admissions()
-                .filter(|_| tracker.is_catching_up()),
-        )
-    });
-    peers.sort_unstable();
-    peers.dedup();
-    for peer in peers
-        .into_iter()
-        .filter(|peer| transport.version(*peer) < since::MAJORITY_LEASES)
-    {
-        node.visibility.send(peer, Progress::Ask);
-    }
-}
-
 /// Handles a progress message from a peer.
 pub fn on_progress(node: &ClusterState, from: NodeId, progress: Progress) {
     let visibility = &node.visibility;
-    let record_positions = |applied: &[u64]| {
-        (0..)
-            .zip(applied)
-            .for_each(|(shard, index)| visibility.peer_applied(from, ShardId(shard), *index));
-    };
     match progress {
         Progress::Applied { shard, index } => visibility.peer_applied(from, shard, index),
         Progress::LeaseRequest(request) => {
@@ -168,59 +111,17 @@ pub fn on_progress(node: &ClusterState, from: NodeId, progress: Progress) {
             }
             visibility.send(from, Progress::LeaseReply(Box::new(reply)));
             if request.is_link_whole {
-                record_positions(&request.applied);
+                for (shard, index) in (0..).zip(&request.applied) {
+                    visibility.peer_applied(from, ShardId(shard), *index);
+                }
             }
         }
         Progress::LeaseReply(reply) => node.track(|tracker| tracker.on_reply(from, *reply)),
-        Progress::Ask => {
-            let counts = node.track(|tracker| tracker.peers.counted_incarnation(from));
-            visibility.send_applied(
-                from,
-                Progress::Positions {
-                    counts,
-                    applied: node.positions(),
-                },
-            );
-        }
-        Progress::Positions { counts, applied } => {
-            record_positions(&applied);
-            node.track(|tracker| tracker.counted_by_older(from, counts, applied));
-        }
-        Progress::Renew { sent_ms } => grant_leader_lease(node, from, sent_ms),
-        Progress::Renewed {
-            sent_ms,
-            incarnation,
-        } => node.track(|tracker| {
-            if incarnation == tracker.incarnation() {
-                tracker.leader_leases.renew(sent_ms);
-                tracker.refresh();
-            }
-        }),
-        // An older node resumes after 5 s even if it is excluded, so this exchange cannot be relied
-        // on. A peer that gets no confirmation keeps waiting for this node.
-        Progress::Hold | Progress::Held { .. } => {}
+        Progress::Ask
+        | Progress::Positions { .. }
+        | Progress::Renew { .. }
+        | Progress::Renewed { .. }
+        | Progress::Hold
+        | Progress::Held { .. } => {}
     }
-}
-
-fn grant_leader_lease(node: &ClusterState, to: NodeId, sent_ms: u64) {
-    let meta = node.meta_group();
-    // A caught-up leader has applied all deaths that earlier leaders declared.
-    let leads = meta.led_until_ms() > monotonic_ms()
-        && meta.view().leads
-        && node.cluster_version() < since::MAJORITY_LEASES;
-    let Some(member) = node.meta.member(to).filter(|member| member.alive && leads) else {
-        return;
-    };
-    node.track(|tracker| {
-        if !tracker.is_condemned(to, member.incarnation) {
-            tracker.leader_leases.give(to, monotonic_ms());
-            node.visibility.send(
-                to,
-                Progress::Renewed {
-                    sent_ms,
-                    incarnation: member.incarnation,
-                },
-            );
-        }
-    });
 }

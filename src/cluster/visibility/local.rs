@@ -26,8 +26,6 @@ pub struct Local {
     pub voters: Voters,
     /// False for an empty replica of `meta`, which may have forgotten newer voters.
     pub may_vote: bool,
-    /// The cluster version has majority leases.
-    pub needs_majority: bool,
     /// How long this node's grants last.
     pub lease_ms: u64,
     /// The applied index per shard.

@@ -12,7 +12,6 @@
 //! results between threads.
 
 pub mod lag;
-pub mod leader_lease;
 pub mod lease;
 mod ledger;
 pub mod local;

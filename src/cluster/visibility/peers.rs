@@ -30,7 +30,6 @@ pub struct Peer {
     /// It does not resume without this incarnation's admission. Until then it may do so unnoticed.
     awaits_admission: bool,
     /// See `LeaseRequest`.
-    pub needs_majority: bool,
     pub has_served: bool,
     pub gaps: Gaps,
     /// The latest moment at which it provably had no lease.
@@ -120,11 +119,10 @@ impl Peers {
                     || local.is_dead(*id, peer.incarnation));
             self.deaths += u64::from(peer.is_dead);
         }
-        // A leader's lease has ended before the death. A majority's lease is checked by each node.
+        // Each node checks for itself that the lease of a dead peer has lapsed.
         let checks_lease = !is_serving_fault(ServingFault::RefusalEndsLease);
-        self.all.retain(|_, peer| {
-            !peer.is_dead || (checks_lease && peer.needs_majority && peer.counted_ms.is_some())
-        });
+        self.all
+            .retain(|_, peer| !peer.is_dead || (checks_lease && peer.counted_ms.is_some()));
     }
 
     /// Returns the entry of the request's incarnation, if that is registered and alive.
@@ -159,7 +157,6 @@ impl Peers {
         if is_new {
             peer.registered_by = request.meta_index;
         }
-        peer.needs_majority |= request.needs_majority;
         peer.has_served |= request.has_served;
         Some(peer).filter(|peer| !peer.is_dead && !peer.has_ended)
     }
@@ -172,8 +169,7 @@ impl Peers {
             .map(|peer| (peer.incarnation, peer.is_dead));
         if known.is_none_or(|(known, _)| known < incarnation) {
             self.deaths += u64::from(known.is_some_and(|(_, is_dead)| !is_dead));
-            // Older releases do not ask for admission in rounds.
-            let awaits_admission = self.is_registered && local.needs_majority;
+            let awaits_admission = self.is_registered;
             let counted_ms = (!awaits_admission).then_some(local.now_ms);
             self.all.insert(
                 id,
@@ -196,14 +192,6 @@ impl Peers {
             .iter()
             .filter(|(_, peer)| peer.counted_ms.is_some())
             .map(|(id, _)| *id)
-    }
-
-    /// The counted incarnation of a peer, or 0.
-    pub fn counted_incarnation(&self, id: NodeId) -> Incarnation {
-        self.all
-            .get(&id)
-            .filter(|peer| peer.counted_ms.is_some())
-            .map_or(0, |peer| peer.incarnation)
     }
 
     /// Records that an incarnation will never serve again.

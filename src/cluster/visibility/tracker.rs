@@ -8,15 +8,11 @@ use crate::protocol::lease::{LeaseReply, LeaseRequest, Phase, RoundAdmission};
 use crate::replica::{Incarnation, NodeId};
 
 use super::lag::Lag;
-use super::leader_lease::{self, LeaderLeases};
 use super::lease::{Gaps, Given, Held};
 use super::local::Local;
 use super::peers::Peers;
 use super::round::Round;
 
-/// Before cluster version 7, a longer gap between two updates ends the round. A peer with protocol
-/// 2 excludes a node without asking it.
-const UPDATE_GAP_MS_MAX: u64 = 1_000;
 /// For `ServingFault::CatchUpEndsByTimer`.
 const INJECTED_CATCH_UP_MS: u64 = 2_000;
 
@@ -30,11 +26,9 @@ pub struct Tracker {
     round: Round,
     held: Held,
     given: Given,
-    pub leader_leases: LeaderLeases,
     lag: Lag,
-    /// When the voters last changed, and since when the cluster version has majority leases.
+    /// When the voters last changed.
     voters_changed_ms: u64,
-    needs_majority_ms: Option<u64>,
     was_registered: bool,
     /// The incarnation that has given up serving.
     resigned: Incarnation,
@@ -55,10 +49,8 @@ impl Tracker {
             round: Round::first(0),
             held: Held::default(),
             given: Given::new(u64::MAX),
-            leader_leases: LeaderLeases::default(),
             lag: Lag::default(),
             voters_changed_ms: 0,
-            needs_majority_ms: None,
             was_registered: false,
             resigned: 0,
             withdrawn_until_ms: 0,
@@ -81,7 +73,6 @@ impl Tracker {
             self.peers = Peers::default();
             self.round = Round::first(now_ms);
             self.held = Held::default();
-            self.leader_leases.drop_held();
             self.was_registered = false;
         }
         if local.voters.id != self.local.voters.id {
@@ -91,9 +82,6 @@ impl Tracker {
                 .values_mut()
                 .for_each(|peer| peer.gaps = Gaps::default());
         }
-        self.needs_majority_ms = local
-            .needs_majority
-            .then(|| self.needs_majority_ms.unwrap_or(now_ms));
         if self.was_registered && !local.is_registered {
             self.resigned = local.incarnation;
         }
@@ -105,22 +93,16 @@ impl Tracker {
         self.refresh();
     }
 
-    /// Recomputes the lease and the round. Must follow a change of the leader's lease.
-    pub fn refresh(&mut self) {
+    /// Recomputes the lease and the round.
+    fn refresh(&mut self) {
         let local = &self.local;
         if local.may_vote {
             self.held.record(self.own, local.now_ms, local.lease_ms);
         }
-        let until_ms = match (
-            self.is_active() && local.now_ms >= self.withdrawn_until_ms,
-            local.needs_majority,
-        ) {
-            (false, _) => 0,
-            (true, true) => self.held.until_ms(&local.voters),
-            (true, false) => self
-                .leader_leases
-                .until_ms()
-                .min(local.now_ms + UPDATE_GAP_MS_MAX),
+        let until_ms = if self.is_active() && local.now_ms >= self.withdrawn_until_ms {
+            self.held.until_ms(&local.voters)
+        } else {
+            0
         };
         self.round.set_lease(until_ms, local.now_ms);
         self.round.advance(&self.peers, &local.applied);
@@ -166,7 +148,7 @@ impl Tracker {
 
     /// Whether the peers would let this node serve. It registers only then.
     pub fn has_grants(&self) -> bool {
-        !self.local.needs_majority || self.held.until_ms(&self.local.voters) >= self.local.now_ms
+        self.held.until_ms(&self.local.voters) >= self.local.now_ms
     }
 
     /// Whether the catch-up can make progress.
@@ -234,7 +216,7 @@ impl Tracker {
             meta_index: local.meta_index,
             applied: local.applied.clone(),
             is_link_whole,
-            needs_majority: local.needs_majority,
+            needs_majority: true,
             has_served: self.has_served,
             is_disk_slow: local.is_disk_slow,
             awaited: local.awaited.clone(),
@@ -335,25 +317,6 @@ impl Tracker {
         }
     }
 
-    /// Takes the positions of a peer before protocol 7 as an admission, if it `counts` this
-    /// incarnation.
-    pub fn counted_by_older(&mut self, peer: NodeId, counts: Incarnation, applied: Vec<u64>) {
-        if let Some(incarnation) = self.peers.all.get(&peer).map(|peer| peer.incarnation)
-            && counts == self.local.incarnation
-        {
-            self.admitted((peer, incarnation), self.round.number, applied);
-            self.refresh();
-        }
-    }
-
-    /// The live peers that have not admitted this node to its round.
-    pub fn missing_admissions(&self) -> impl Iterator<Item = NodeId> {
-        self.peers
-            .live()
-            .filter(|(id, incarnation)| !self.round.is_admitted_by(*id, *incarnation))
-            .map(|(id, _)| id)
-    }
-
     /// Samples the lag of the peers, and excludes those whose lease has lapsed.
     pub fn tick(&mut self, is_silent: impl Fn(NodeId) -> bool) {
         self.lag.sample(&self.local, is_silent);
@@ -363,7 +326,6 @@ impl Tracker {
     fn find_lapses(&mut self) {
         let local = &self.local;
         let trusted_ms = self.voters_changed_ms + local.lease_ms;
-        let all_need_majority = self.have_leader_leases_ended();
         for (id, peer) in &mut self.peers.all {
             if let Some(unleased_ms) = self
                 .given
@@ -373,29 +335,20 @@ impl Tracker {
                 peer.gaps
                     .record(self.own, unleased_ms, (local.now_ms, local.now_ms));
             }
-            if (peer.needs_majority || all_need_majority)
-                && let Some(at_ms) = peer
-                    .gaps
-                    .lapsed_at_ms(&local.voters)
-                    .filter(|at_ms| *at_ms >= trusted_ms)
+            if let Some(at_ms) = peer
+                .gaps
+                .lapsed_at_ms(&local.voters)
+                .filter(|at_ms| *at_ms >= trusted_ms)
             {
                 peer.lapsed(at_ms);
             }
         }
     }
 
-    /// Whether no node can hold a lease of `meta`'s leader.
-    fn have_leader_leases_ended(&self) -> bool {
-        self.needs_majority_ms
-            .is_some_and(|since_ms| self.local.now_ms - since_ms > leader_lease::GRANT_MS)
-    }
-
     /// The peers that stay behind, each with the time at which that was found. Empty while this
-    /// node is paused, and before cluster version 7, where they keep their leases.
+    /// node is paused.
     pub fn slow_peers(&self) -> Vec<(NodeId, u64)> {
-        let judges = self.is_serving()
-            && self.local.needs_majority
-            && !is_serving_fault(ServingFault::LaggingNodeNotExcluded);
+        let judges = self.is_serving() && !is_serving_fault(ServingFault::LaggingNodeNotExcluded);
         self.lag.slow().filter(|_| judges).collect()
     }
 
@@ -435,14 +388,8 @@ impl Tracker {
     }
 
     /// Stops admitting an incarnation, so that `leader` can declare it dead. Returns false if it
-    /// may be serving. `others_may_lease` is true while a lease of an earlier leader may be valid.
-    pub fn condemn(
-        &mut self,
-        node: NodeId,
-        incarnation: Incarnation,
-        leader: LeaderId,
-        others_may_lease: bool,
-    ) -> bool {
+    /// may be serving.
+    pub fn condemn(&mut self, node: NodeId, incarnation: Incarnation, leader: LeaderId) -> bool {
         let local = &self.local;
         let Some(peer) = self
             .peers
@@ -452,11 +399,7 @@ impl Tracker {
         else {
             return false;
         };
-        let has_stopped = if peer.has_ended || local.needs_majority {
-            peer.has_stopped(local.now_ms.saturating_sub(local.lease_ms / 2))
-        } else {
-            !others_may_lease && !self.leader_leases.is_given(node, local.now_ms)
-        };
+        let has_stopped = peer.has_stopped(local.now_ms.saturating_sub(local.lease_ms / 2));
         if has_stopped {
             self.condemned.insert((node, incarnation), leader);
         }

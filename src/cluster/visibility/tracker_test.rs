@@ -83,8 +83,8 @@ impl World {
         self.nodes[id as usize]
             .tracker
             .peers
-            .counted_incarnation(peer)
-            > 0
+            .counted()
+            .any(|counted| counted == peer)
     }
 
     fn isolate(&mut self, id: NodeId) {
@@ -112,7 +112,6 @@ impl World {
                 sets: vec![voters],
             },
             may_vote: true,
-            needs_majority: true,
             lease_ms: LEASE_MS,
             applied: vec![node.applied],
             leaders: vec![Some(0)],
@@ -389,7 +388,7 @@ fn a_node_is_condemned_only_without_a_lease_and_then_stays_paused() {
     let mut world = World::serving(3);
     let leader = LeaderId { term: 4, node: 0 };
     world.isolate(2);
-    while !world.update(0).condemn(2, 1, leader, false) {
+    while !world.update(0).condemn(2, 1, leader) {
         world.step();
     }
     assert!(!world.serves(2));

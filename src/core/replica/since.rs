@@ -61,8 +61,7 @@ pub const CALLS: u16 = 6;
 /// Shard leaders keep to the short lease.
 pub const SHORT_LEASES: u16 = 6;
 
-/// Serving leases from a majority. Peers exchange the messages from this protocol on, and rely on
-/// them from this cluster version on.
+/// `Progress::LeaseRequest` and `LeaseReply`.
 pub const MAJORITY_LEASES: u16 = 7;
 /// Zones and `Control::NoMajority`.
 pub const ZONES: u16 = 7;
