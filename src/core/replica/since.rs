@@ -35,18 +35,12 @@ pub const LEADER_IDS: u16 = 5;
 pub const NUMBERED_MESSAGES: u16 = 5;
 /// `PeerMessage::DiskAllowance`.
 pub const DISK_REPORTS: u16 = 5;
-/// Messages between nodes are in the time of the first shard.
-pub const LINK_TIME: u16 = 5;
 /// `Command::ClockSkew`.
 pub const CLOCK_SKEW: u16 = 5;
 /// `Command::SetLimits` and `ExpireUnheard`.
 pub const BYTE_LIMITS: u16 = 5;
 /// `Command::QueueRetained`.
 pub const RETAINED_CURSORS: u16 = 5;
-/// A shard stores a payload of any size once.
-pub const SHARED_PAYLOADS: u16 = 5;
-/// Large log entries are stored in segment files.
-pub const LARGE_ENTRY_FILES: u16 = 5;
 
 /// Durable consumers and live subscribers.
 pub const CONSUMERS: u16 = 6;
@@ -58,8 +52,6 @@ pub const DISCARD: u16 = 6;
 pub const RESTORE: u16 = 6;
 /// `PeerMessage::Call` and `Response`.
 pub const CALLS: u16 = 6;
-/// Shard leaders keep to the short lease.
-pub const SHORT_LEASES: u16 = 6;
 
 /// `Progress::LeaseRequest` and `LeaseReply`.
 pub const MAJORITY_LEASES: u16 = 7;
@@ -67,8 +59,6 @@ pub const MAJORITY_LEASES: u16 = 7;
 pub const ZONES: u16 = 7;
 /// `Control::AskShardTimes` and `ShardTimes`.
 pub const SHARD_TIMES: u16 = 7;
-/// A node reports every connect that it has applied to its origin.
-pub const CONNECT_REPORTS: u16 = 7;
 /// `PeerMessage::Publish` and `Numbered` travel with the persistent sessions that they were routed
 /// to.
 pub const ROUTED_SESSIONS: u16 = 7;
@@ -88,8 +78,6 @@ pub const OPERATOR_SUBSCRIPTIONS: u16 = 7;
 pub const RESTORED_GROUP_WAIT: u16 = 7;
 /// Session records in the inline format.
 pub const INLINE_SESSIONS: u16 = 7;
-/// Raft logs are stored in the write-ahead log.
-pub const WRITE_AHEAD_LOG: u16 = 7;
 
 /// `Extension`, owners of sessions, client ids of users, and the node's condition in
 /// `Command::Disconnect`.
@@ -100,41 +88,27 @@ pub const WHOLE_IMPORTS: u16 = 8;
 pub const REPAIR: u16 = 8;
 /// The `Control` messages from `Damaged` to `KnownData`.
 pub const REFILLS: u16 = 8;
-/// A snapshot begins with an offer, and a replica may drop its copy.
-pub const SNAPSHOT_OFFERS: u16 = 8;
-/// Frames between nodes have checksums.
-pub const FRAME_CHECKSUMS: u16 = 8;
 /// Clients with a mount point. An older node would serve them without their prefix.
 pub const MOUNT_POINTS: u16 = 8;
-/// A leader marks the appends whose response it does not wait for.
-pub const COMMIT_UPDATES: u16 = 8;
 
 /// `Extension::Configure` and `With`, `RoutingOptions`, and the identities of sessions.
 pub const IDENTITIES: u16 = 9;
 /// A queue may exceed its limit in messages during the grace period, and for a burst.
 pub const QUEUE_EXCESS: u16 = 9;
-/// A built-in user's record may hold a bcrypt, PBKDF2 or salted SHA-2 hash.
-pub const IMPORTED_HASHES: u16 = 9;
 /// A shared subscription waits for any member that leaves without UNSUBSCRIBE or DISCONNECT.
 pub const MEMBER_WAITS: u16 = 9;
 /// `Extension::RestartDeadlines`.
 pub const RESTARTED_DEADLINES: u16 = 9;
-/// A dispatcher asks the nodes which entries their members have.
-pub const DISPATCH_QUERIES: u16 = 9;
 /// `Extension::SetWindow`.
 pub const SEND_AHEAD: u16 = 9;
 /// `Extension::ReturnAssigned`.
 pub const RECALLED_ASSIGNMENTS: u16 = 9;
 /// `Extension::SetUnconfirmed`.
 pub const UNCONFIRMED_VALUES: u16 = 9;
-/// Bans are stored in the access table.
-pub const REPLICATED_BANS: u16 = 9;
 /// A withdrawal ends logins, and a Will is checked when it is due.
 pub const WITHDRAWALS: u16 = 9;
 /// Cluster events and failovers are recorded in replicated state.
 pub const CLUSTER_EVENTS: u16 = 9;
-/// Nodes exchange the keys of TLS session tickets.
-pub const SHARED_TICKETS: u16 = 9;
 /// Nodes compare the history of their data.
 pub const DATA_HISTORY: u16 = 9;
 

@@ -67,6 +67,36 @@ fn no_session_is_read_through_an_accessor_that_copies_it() {
     }
 }
 
+/// Clients are served only from the previous release's cluster version. So only the replay of old
+/// logs, and writes before the version is raised, depend on a version up to that.
+#[test]
+fn few_checks_name_a_version_up_to_that_of_the_previous_release() {
+    const PREVIOUS_RELEASE: u16 = 9;
+    // The check at the start, `is_supported`, is the tenth.
+    const CHECKS_MAX: usize = 9;
+    let old_name = |line: &String| {
+        let (name, version) = line.split_once("const ")?.1.split_once(": u16 = ")?;
+        let version: u16 = version.strip_suffix(';')?.parse().ok()?;
+        (version <= PREVIOUS_RELEASE).then(|| name.to_owned())
+    };
+    let mut constants = lines_with("core/replica", &[": u16 = "]);
+    constants.retain(|line| line.contains("since.rs:"));
+    let mut patterns = Vec::new();
+    for name in constants.iter().filter_map(old_name) {
+        for operator in ["has(", " >= ", " > ", " <= ", " < ", ".."] {
+            patterns.push(format!("{operator}since::{name}"));
+        }
+    }
+    let mut found = lines_with("", &["since::"]);
+    found.retain(|line| !line.contains("compat.rs:"));
+    found.retain(|line| patterns.iter().any(|it| line.contains(it.as_str())));
+    assert!(
+        (1..=CHECKS_MAX).contains(&found.len()),
+        "{}",
+        found.join("\n")
+    );
+}
+
 fn lines_with(folder: &str, words: &[&str]) -> Vec<String> {
     let mut found = Vec::new();
     for file in source::production(folder) {
