@@ -87,6 +87,14 @@ pub struct SimNode {
     pub removals: Arc<Removals>,
 }
 
+/// The protocol of the previous release, with a wait before the raise that fits into a run.
+fn previous_protocol() -> Protocol {
+    Protocol {
+        max: Protocol::default().max - 1,
+        raise_after_ms: 2_000,
+    }
+}
+
 /// Why a process ends by itself.
 pub enum Exit {
     /// It must start again to go on with a refill.
@@ -126,7 +134,11 @@ impl SimNode {
         Self {
             index,
             name: format!("node-{index}"),
-            protocol: Protocol::default(),
+            protocol: if plan.is_upgrade {
+                previous_protocol()
+            } else {
+                Protocol::default()
+            },
             names_zone: plan.has(Feature::Zones),
             disk: Disk::new(SHARDS + 1, plan.volume_bytes, plan.has(Feature::Segments)),
             process: None,
@@ -460,6 +472,11 @@ impl SimNode {
 
     pub fn is_ready(&self) -> bool {
         self.query(Cluster::is_ready).unwrap_or(false)
+    }
+
+    /// Whether it runs, and knows the cluster version of this release.
+    pub fn has_newest_version(&self) -> bool {
+        self.query(Cluster::cluster_version) == Some(Protocol::default().max)
     }
 
     /// Whether its process has been ready since it started.

@@ -118,6 +118,8 @@ pub struct Plan {
     pub volume_bytes: Option<u64>,
     /// The faults begin once an empty replica needs a snapshot.
     pub awaits_purged_logs: bool,
+    /// The nodes begin with the previous release's protocol, and each restart upgrades its node.
+    pub is_upgrade: bool,
     /// How long the sleepers stay offline.
     pub sleep_ms: RangeInclusive<u64>,
     // See `Profile`. These apply to the main publishers.
@@ -145,6 +147,7 @@ impl Plan {
             },
             volume_bytes: None,
             awaits_purged_logs: false,
+            is_upgrade: false,
             sleep_ms: 10_000..=30_000,
             expiry_one_in: 12,
             large_one_in: None,
@@ -174,6 +177,9 @@ impl Plan {
             let features: Vec<Feature> = features.filter(|_| rng.random_ratio(2, 3)).collect();
             plan = plan.at_limits(&features, one_of(rng, &[0, 10, 30, 30, 300]));
         }
+        // The oracle knows only this release's rules for the grace period and for full queues.
+        plan.is_upgrade =
+            plan.queues.grace_period_s == 0 && !plan.may_fill_queues() && rng.random();
         plan
     }
 
@@ -246,6 +252,7 @@ mod tests {
         let scenarios = Scenario::value_variants().iter();
         let fixed = scenarios.flat_map(|scenario| plan(0, *scenario).features);
         let features: BTreeSet<Feature> = fixed.chain(Feature::ALL).collect();
+        assert!(drawn.iter().any(|plan| plan.is_upgrade));
         for feature in &features {
             let with = || drawn.iter().filter(|plan| plan.has(*feature));
             for other in &features {

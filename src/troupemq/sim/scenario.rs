@@ -70,6 +70,8 @@ pub enum Scenario {
     GracePeriods,
     /// Publishers take their connections over while they wait for a lone subscriber.
     Gateways,
+    /// Nodes of the previous release crash in turn, and return upgraded.
+    Upgrade,
 }
 
 impl Scenario {
@@ -215,6 +217,10 @@ impl Scenario {
                 plan
             }
             Self::Gateways => fixed(&[], &[Transfer], 20_000).at_limits(&[Gateways], 0),
+            Self::Upgrade => Plan {
+                is_upgrade: true,
+                ..fixed(&[Presence], &[CrashOfNext], 3_000)
+            },
         }
     }
 }

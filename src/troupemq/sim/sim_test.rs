@@ -299,6 +299,15 @@ fn publishers_that_take_over_while_they_wait_lose_no_acknowledged_message() {
 }
 
 #[test]
+fn nothing_acknowledged_is_lost_in_an_upgrade_from_the_previous_release() {
+    let options = Options {
+        chaos_ms: 20_000,
+        ..Options::default()
+    };
+    covers_with(Scenario::Upgrade, &options, &[("upgrades finished", 0)]);
+}
+
+#[test]
 fn keys_stay_in_order_while_they_move_between_members() {
     covers(Scenario::HashedGroups, &[("keys moved", 5)]);
 }

@@ -6,6 +6,7 @@ use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use rand::{Rng, SeedableRng};
 
+use crate::cluster::Protocol;
 use crate::mqtt::QoS;
 use crate::replica::ShardId;
 use crate::storage::store::SimulatedDisk;
@@ -202,6 +203,9 @@ impl World {
             self.step();
         }
         self.recover_and_check();
+        if self.plan.is_upgrade && self.nodes.iter().all(SimNode::has_newest_version) {
+            self.oracle.coverage.hit("upgrades finished");
+        }
         if !self.awaits_operator() {
             restore.iter_mut().for_each(|it| it.finish(self));
         }
@@ -392,6 +396,9 @@ impl World {
         self.oracle
             .trace
             .record(self.now_ms, format_args!("node {node} starts"));
+        if self.plan.is_upgrade && self.steps > 0 {
+            self.nodes[node].protocol.max = Protocol::default().max;
+        }
         if let Err(exit) =
             self.nodes[node].start(nodes, &self.setup, &net, &mut self.rng, self.now_ms)
         {
