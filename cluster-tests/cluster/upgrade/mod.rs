@@ -688,11 +688,12 @@ async fn roll_under_load(trio: &mut Trio, fill_more: impl AsyncFnOnce(&Trio), ki
         }
         (numbers, seen, subscriber.wrongly_redelivered)
     });
-    for index in [1, 2, 0] {
-        wait_traffic(&format!("before node {index} is upgraded"));
+    // Node 2 is rolled back once, while the other two run different releases.
+    for (index, program) in [(1, None), (2, None), (2, Some(&old)), (2, None), (0, None)] {
+        wait_traffic(&format!("before node {index} changes its program"));
         let node = &mut trio.nodes[index];
         assert!(node.stop().success());
-        node.program = None;
+        node.program = program.cloned();
         node.launch();
         trio.wait_ready_one(index);
         println!("node {index} rolled");
