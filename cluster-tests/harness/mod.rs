@@ -5,6 +5,7 @@ pub mod client;
 pub mod config;
 pub mod events;
 pub mod evidence;
+pub mod frozen_arbiters;
 pub mod hashes;
 pub mod http;
 pub mod jwt;

@@ -11,6 +11,7 @@ use troupemq_mqtt::{ProtocolVersion, QoS};
 
 use crate::harness::client::{Client, Options, publish};
 use crate::harness::config::Config;
+use crate::harness::frozen_arbiters::FrozenArbiters;
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 use crate::harness::trio::{Trio, leader_of};
@@ -101,6 +102,46 @@ async fn a_message_with_another_qos_follows_the_old_will_at_every_subscriber() {
         let wrong = out_of_order(watcher).await;
         assert!(wrong.is_empty(), "watcher-{number} saw {wrong:?}");
     }
+}
+
+/// The subscriber's replica could have the next message before its queue actor has the Will.
+#[tokio::test]
+async fn a_will_with_qos_0_comes_first_at_a_subscriber_whose_thread_is_late() {
+    let trio = Trio::ready(Weight::Cluster);
+    let options = Options::v5("backend").persistent().receive_maximum(1);
+    let mut backend = Client::subscribed(trio.mqtt(0), &options.manual_ack(), &["state/#"]).await;
+    let plug = Options::v5("plug").will("state/plug", "Offline", 0);
+    let plug = plug.with(|it| it.will.as_mut().unwrap().qos = QoS::AtMostOnce);
+    let _old = Client::connect(trio.mqtt(1), &plug).await;
+    let mut other = Client::connect(trio.mqtt(1), &Options::v5("other")).await;
+    for _ in 0..2 {
+        other
+            .publish("state/other", b"backlog", QoS::AtLeastOnce)
+            .await;
+    }
+    let first = backend.message().await;
+
+    let Some(frozen) = FrozenArbiters::of(&trio.nodes[0]) else {
+        return;
+    };
+    let mut new = Client::connect(trio.mqtt(2), &plug).await;
+    let online = publish("state/plug", b"Online", QoS::AtLeastOnce);
+    new.start_publish(online).await.unwrap();
+    new.nothing().await;
+    drop(frozen);
+
+    backend.puback(&first).await;
+    let mut states = Vec::new();
+    while states.len() < 2 {
+        let message = backend.message().await;
+        if message.qos != QoS::AtMostOnce {
+            backend.puback(&message).await;
+        }
+        if message.topic == "state/plug" {
+            states.push(message.payload);
+        }
+    }
+    assert_eq!(states, ["Offline", "Online"]);
 }
 
 #[tokio::test]

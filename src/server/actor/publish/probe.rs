@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures_util::future::{join_all, try_join_all};
 use tokio::sync::oneshot;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use troupemq_core::backpressure::{Plan, fraction};
 
 use crate::actor::context::ServerContext;
@@ -28,6 +28,8 @@ use super::{connection_of, forward};
 /// How long a reading waits for a peer's answer, or for a shard to consume the outboxes, before it
 /// fails.
 const WAIT_MAX: Duration = Duration::from_secs(1);
+/// The pause before a peer that gave no answer is asked again.
+const RETRY: Duration = Duration::from_millis(20);
 /// With more waiting events than this, an outbox is not searched for a receiver's messages.
 const OUTBOX_SEARCH_MAX: usize = 4096;
 /// Added to a group's position, so that reaching the limit never counts as progress.
@@ -357,6 +359,23 @@ pub(super) fn discards_beyond(node: &ServerContext, receiver: &Watched) -> Optio
     (!discards_oldest && !node.resources().reject_when_full).then_some(limit)
 }
 
+/// Waits until a connection's queue has taken what its node has posted for it so far, or that node
+/// has fallen silent.
+pub(crate) async fn reach_connection(node: &ServerContext, cluster: &Cluster, at: ConnectionRef) {
+    if node.is_local(at.key()) {
+        in_memory(node, at.connection).await;
+        return;
+    }
+    while at.node != cluster.node()
+        && cluster.is_responsive(at.node)
+        && ask_peer(node, cluster, at.node, at.connection)
+            .await
+            .is_none()
+    {
+        sleep(RETRY).await;
+    }
+}
+
 /// Reads a local connection's in-memory queue, after everything that was posted to its hub so far.
 fn in_memory(node: &ServerContext, connection: u64) -> impl Future<Output = QueueReading> {
     let (seen, waiting) = oneshot::channel();
@@ -384,6 +403,15 @@ async fn on_peer(
     if !forward::is_flushed(node, cluster, peer) {
         return None;
     }
+    ask_peer(node, cluster, peer, connection).await
+}
+
+async fn ask_peer(
+    node: &ServerContext,
+    cluster: &Cluster,
+    peer: NodeId,
+    connection: u64,
+) -> Option<QueueReading> {
     let ticket = node
         .limits
         .windows

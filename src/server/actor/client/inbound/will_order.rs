@@ -15,6 +15,8 @@
 //!
 //! The first PUBLISH with QoS 0 does not pass through the replicated queues. So it also waits until
 //! all nodes have the Will in those, and `worker/queue/will_order.rs` keeps the order from there.
+//! A queue actor reads its replicated queue by itself, and could find a later message there before a
+//! Will with QoS 0 has reached it. So any first PUBLISH waits until those actors have such a Will.
 //!
 //! A Will that awaits the check of its permission is not in the outbox yet, so that check comes first.
 
@@ -24,16 +26,16 @@ use std::time::Duration;
 
 use actix_rt::time::{sleep, timeout};
 use bytestring::ByteString;
-use futures_util::future::try_join_all;
+use futures_util::future::{join_all, try_join_all};
 
 use crate::actor::context::ServerContext;
 use crate::actor::context::recent_wills::RecentWill;
 use crate::actor::context::signal_bus::BusItem;
 use crate::actor::mailbox::messages::Identity;
-use crate::actor::publish::{self, sparkplug};
+use crate::actor::publish::{self, probe, sparkplug};
 use crate::cluster::SubmitError;
 use crate::mqtt::{Message, QoS, ReasonCode};
-use crate::replica::{Command, OutboxEvent, Position, ShardId, State, consumer};
+use crate::replica::{Command, ConnectionRef, OutboxEvent, Position, ShardId, State, consumer};
 use crate::signal::sparkplug::death_topic;
 
 /// A PUBLISH that has waited this long fails, like one whose shard has no leader.
@@ -101,6 +103,8 @@ pub(super) struct EarlierWills {
     awaits_peers: bool,
     /// Shards whose queues all nodes must then have.
     barriers: BTreeSet<ShardId>,
+    /// The connections that get a Will from memory, and later messages from a replicated queue.
+    readers: Vec<ConnectionRef>,
     /// The conditions above are not complete until a Will has been checked.
     awaits_check: bool,
 }
@@ -134,6 +138,7 @@ impl EarlierWills {
             shards: Vec::new(),
             awaits_peers: !cluster.awaits_disconnected_peer(),
             barriers: BTreeSet::new(),
+            readers: Vec::new(),
             awaits_check,
         };
         wills.iter().for_each(|will| earlier.add(node, will));
@@ -144,7 +149,8 @@ impl EarlierWills {
             cluster.read(*shard, |state| state.taken(source) < *position) == Some(true)
         });
         earlier.wills = wills;
-        let is_done = earlier.shards.is_empty() && earlier.barriers.is_empty();
+        let is_done =
+            earlier.shards.is_empty() && earlier.barriers.is_empty() && earlier.readers.is_empty();
         (!is_done || earlier.awaits_peers || awaits_check).then_some(earlier)
     }
 
@@ -169,6 +175,8 @@ impl EarlierWills {
                 let shard = ShardId(found.route.shard);
                 shards.insert(shard);
                 self.barriers.extend(connection.map(|_| shard));
+            } else if state.persistent && found.qos != QoS::AtMostOnce {
+                self.readers.extend(connection.map(ConnectionRef::from_key));
             }
         }
         self.shards
@@ -199,6 +207,8 @@ impl EarlierWills {
             }
             let barriers = self.barriers.into_iter().map(|it| cluster.barrier(it));
             try_join_all(barriers).await?;
+            let readers = self.readers.into_iter();
+            join_all(readers.map(|at| probe::reach_connection(node, cluster, at))).await;
             if self.qos == QoS::AtMostOnce {
                 node.wills.mark_everywhere(&self.client, &self.wills);
             }
