@@ -57,6 +57,9 @@ impl Counted {
             world = balance(world, crate::cluster::Protocol::default());
         } else {
             world.start_nodes();
+            // Otherwise the duration of the start would decide which periodic writes are counted.
+            let at_ms = world.now_ms.next_multiple_of(PERIOD_MS);
+            world.until("the next period", 2 * PERIOD_MS, |it| it.now_ms >= at_ms);
         }
         assert_eq!(world.oracle.failure, None);
         let mut runtimes = Vec::new();
