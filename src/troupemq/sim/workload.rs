@@ -467,17 +467,17 @@ fn lagging_subscribers() -> [Profile; 2] {
     })
 }
 
-/// The gateways' windows together exceed the subscriber's queue.
+/// The gateways' windows together exceed the subscriber's queue. In their own scenario, each does.
 fn gateways(plan: &Plan) -> [Profile; 3] {
-    let (rate, ack_delay_ms) = if plan.is_drawn() {
-        (6.0, 1_200)
+    let (rate, window, ack_delay_ms) = if plan.is_drawn() {
+        (6.0, 25, 1_200)
     } else {
-        (20.0, 400)
+        (20.0, 45, 400)
     };
     let gateway = |id| Profile {
         topics: vec![format!("{GATEWAY_PREFIX}{id}")],
         rate,
-        window: 25,
+        window,
         expiry_one_in: u32::MAX,
         abandon_one_in: Some(50),
         ..persistent(id, &[])
