@@ -28,6 +28,8 @@ async fn an_isolated_pod_is_not_ready_disconnects_its_clients_and_recovers() {
     let mut outside = Client::connect(pods.mqtt(1), &Options::v5("outside")).await;
     outside.publish("cut/1", b"before", QoS::AtLeastOnce).await;
     assert_eq!(inside.text().await, "before");
+    // The SUBACK shows that the PUBACK before it is stored. Otherwise the message may come again.
+    inside.subscribe("other", QoS::AtLeastOnce).await;
 
     let cut = Instant::now();
     pods.engine
