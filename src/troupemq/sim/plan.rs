@@ -177,9 +177,8 @@ impl Plan {
             let features: Vec<Feature> = features.filter(|_| rng.random_ratio(2, 3)).collect();
             plan = plan.at_limits(&features, one_of(rng, &[0, 10, 30, 30, 300]));
         }
-        // The oracle knows only this release's rules for the grace period and for full queues.
-        plan.is_upgrade =
-            plan.queues.grace_period_s == 0 && !plan.may_fill_queues() && rng.random();
+        // The oracle knows only this release's rules for a full queue.
+        plan.is_upgrade = !plan.may_fill_queues() && rng.random();
         plan
     }
 
@@ -252,7 +251,9 @@ mod tests {
         let scenarios = Scenario::value_variants().iter();
         let fixed = scenarios.flat_map(|scenario| plan(0, *scenario).features);
         let features: BTreeSet<Feature> = fixed.chain(Feature::ALL).collect();
-        assert!(drawn.iter().any(|plan| plan.is_upgrade));
+        let upgrades = drawn.iter().filter(|plan| plan.is_upgrade);
+        let have_grace: BTreeSet<bool> = upgrades.map(|it| it.queues.grace_period_s > 0).collect();
+        assert_eq!(have_grace.len(), 2);
         for feature in &features {
             let with = || drawn.iter().filter(|plan| plan.has(*feature));
             for other in &features {

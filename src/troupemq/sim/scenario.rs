@@ -217,10 +217,12 @@ impl Scenario {
                 plan
             }
             Self::Gateways => fixed(&[], &[Transfer], 20_000).at_limits(&[Gateways], 0),
-            Self::Upgrade => Plan {
-                is_upgrade: true,
-                ..fixed(&[Presence], &[CrashOfNext], 3_000)
-            },
+            Self::Upgrade => {
+                let mut plan = fixed(&[Presence], &[CrashOfNext], 3_000);
+                plan.is_upgrade = true;
+                plan.queues.grace_period_s = 300;
+                plan
+            }
         }
     }
 }
