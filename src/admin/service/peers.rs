@@ -207,11 +207,8 @@ impl Admin {
             response = self.node.call(node, SERVICE, body.into(), timeout) => response,
             () = self.link_lost(node) => Err(CallError::Unreachable),
         };
-        match response {
-            Ok(body) => serde_json::from_slice(&body).map_err(|error| failed(&error))?,
-            Err(CallError::OldRelease) => Err(ApiError::not_active()),
-            Err(error) => Err(failed(&error)),
-        }
+        let body = response.map_err(|error| failed(&error))?;
+        serde_json::from_slice(&body).map_err(|error| failed(&error))?
     }
 
     /// Resolves some time after the link to a peer is lost, so that a long request does not wait

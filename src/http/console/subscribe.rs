@@ -106,7 +106,6 @@ pub(super) async fn subscribe_to_topics(
         .await
         .map_err(|error| match error {
             SubscribeError::InvalidFilter(_) => ApiError::invalid_query("topic", error),
-            SubscribeError::OldRelease => ApiError::not_active(),
             _ => ApiError::unavailable("The node is starting or cannot reach a majority"),
         })?;
     let mut first = Vec::new();

@@ -10,9 +10,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use troupemq_mqtt::Message;
 use troupemq_server::actor::mailbox::clock;
-use troupemq_server::consumer::{
-    LiveEnd, LiveLimits, LiveSubscription, Overflow, Reporter, SubscribeError,
-};
+use troupemq_server::consumer::{LiveEnd, LiveLimits, LiveSubscription, Overflow, Reporter};
 use troupemq_server::internal_client::InternalClient;
 
 use super::router::Router;
@@ -24,8 +22,6 @@ const BATCH: usize = 64;
 /// Filters that are added or removed in one step.
 const CHANGES_MAX: usize = 1024;
 const RETRY: Duration = Duration::from_millis(20);
-/// A cluster needs a moment to raise its version after a start. Only a longer wait is reported.
-const QUIET_ATTEMPTS: u32 = 250;
 
 /// Feeds the router until the future is dropped.
 pub(super) async fn run(client: InternalClient, router: Arc<Router>, reporter: Reporter) {
@@ -35,24 +31,13 @@ pub(super) async fn run(client: InternalClient, router: Arc<Router>, reporter: R
         bytes_max: usize::MAX,
         overflow: Overflow::DropNewest,
     };
-    let mut attempts = 0_u32;
     loop {
-        match client.subscribe(&[""; 0], limits.clone()).await {
-            Ok(subscription) => {
-                attempts = 0;
-                subscription.correct_retained();
-                reporter.running();
-                let end = follow(&client, subscription, &router).await;
-                router.interrupt();
-                reporter.failing(&format!("all streams were closed: {end}"));
-            }
-            Err(error @ SubscribeError::OldRelease) => {
-                attempts = attempts.saturating_add(1);
-                if attempts == QUIET_ATTEMPTS {
-                    reporter.failing(&error.to_string());
-                }
-            }
-            Err(_) => {}
+        if let Ok(subscription) = client.subscribe(&[""; 0], limits.clone()).await {
+            subscription.correct_retained();
+            reporter.running();
+            let end = follow(&client, subscription, &router).await;
+            router.interrupt();
+            reporter.failing(&format!("all streams were closed: {end}"));
         }
         tokio::time::sleep(RETRY).await;
     }

@@ -56,9 +56,6 @@ impl From<Failure> for Status {
             }
             Failure::Publish(PublishError::QuotaExceeded)
             | Failure::Rpc(RpcError::TooManyPending) => Self::resource_exhausted(text),
-            Failure::Channel(ChannelError::NotUpgraded)
-            | Failure::Subscribe(SubscribeError::OldRelease)
-            | Failure::Rpc(RpcError::NotUpgraded) => Self::failed_precondition(text),
             Failure::Channel(error) if error.is_transient() => Self::unavailable(text),
             Failure::Publish(PublishError::Unavailable)
             | Failure::Subscribe(SubscribeError::Unavailable) => Self::unavailable(text),

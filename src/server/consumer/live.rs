@@ -28,6 +28,7 @@ pub enum SubscribeError {
     InvalidFilter(String),
     #[error("the node is starting, or cannot reach a majority of its cluster; try again")]
     Unavailable,
+    /// No longer occurs.
     #[error("this needs all nodes of the cluster to be upgraded")]
     OldRelease,
 }

@@ -454,7 +454,6 @@ fn refusal_remedy(cause: RefusalCause) -> &'static str {
         RefusalCause::MountPointFull => {
             "Close other connections of this tenant, or raise the listener's max-connections-per-mount-point."
         }
-        RefusalCause::MountPointsNeedUpgrade => "Upgrade the remaining nodes.",
         RefusalCause::PrefixRequired => {
             "Give the login a tenant and the listener a mount-point, or add the user to users-without-prefix on all nodes."
         }

@@ -69,6 +69,7 @@ pub enum ChannelError {
     #[error("the cluster cannot store more messages: {0}")]
     StorageFull(&'static str),
 
+    /// No longer occurs.
     #[error(
         "stores, queues and channel management need all nodes of the cluster to be upgraded to this release"
     )]
@@ -92,7 +93,7 @@ pub enum ErrorKind {
     Invalid,
     NotFound,
     LimitReached,
-    /// The cluster has nodes of the previous release.
+    /// No longer occurs.
     NotUpgraded,
     /// The same request may succeed in a moment.
     Unavailable,
@@ -189,7 +190,6 @@ mod tests {
                 false,
             ),
             (ChannelError::of_refusal(Refusal::QueueFull, 1), 0x97, false),
-            (ChannelError::NotUpgraded, 0x80, false),
             (ChannelError::from(SubmitError::Unavailable), 0x80, true),
             (ChannelError::from(SubmitError::Overloaded), 0x80, true),
             (ChannelError::from(SubmitError::Unknown), 0x80, true),

@@ -34,14 +34,13 @@ pub enum RefusalCause {
     InvalidMountPoint,
     NoMountPoint,
     MountPointFull,
-    MountPointsNeedUpgrade,
     PrefixRequired,
     NodeFull,
     MemoryFull,
     Redirected,
     /// The broker could not serve the client.
     Unavailable,
-    /// An authenticator's own reason, or a cause that only a newer node knows.
+    /// An authenticator's own reason, or a cause that only a node of another release knows.
     #[serde(other)]
     Other,
 }
