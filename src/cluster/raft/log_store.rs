@@ -16,7 +16,6 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::env::blocking::blocking;
-use crate::replica::Command;
 use crate::storage::LogStore;
 
 use super::encoding::{decode, decode_header, encode};
@@ -90,11 +89,9 @@ impl RaftLog {
     }
 
     /// Reports an append to the rounds, and returns how long its flush should wait.
-    fn report_append(&self, last_index: u64, messages: usize) -> Option<Duration> {
+    fn report_append(&self, last_index: u64) -> Option<Duration> {
         let (rounds, group) = self.rounds.as_ref()?;
-        let now = Instant::now();
-        rounds.count_messages(messages, now);
-        rounds.appended(*group, last_index, now)
+        rounds.appended(*group, last_index, Instant::now())
     }
 
     /// Sets the entry since which this node is the only member. Volatile entries are then
@@ -318,7 +315,6 @@ impl RaftLogStorage<TypeConfig> for RaftLog {
     {
         let entries: Vec<Entry> = entries.into_iter().collect();
         let may_wait = self.membership.lock().follow(&entries) && entries.iter().all(is_volatile);
-        let messages = entries.iter().map(message_count).sum();
         let mut encoded = Vec::with_capacity(entries.len());
         let mut decoded = Vec::with_capacity(entries.len());
         for entry in entries {
@@ -341,7 +337,7 @@ impl RaftLogStorage<TypeConfig> for RaftLog {
         }
         let delay = encoded
             .last()
-            .and_then(|(index, _)| self.report_append(*index, messages));
+            .and_then(|(index, _)| self.report_append(*index));
         if may_wait {
             self.store.append_soon(encoded, flushed)
         } else if let Some(delay) = delay {
@@ -377,18 +373,6 @@ fn is_volatile(entry: &Entry) -> bool {
         | EntryPayload::Blank
         | EntryPayload::Membership(_) => false,
     }
-}
-
-fn message_count(entry: &Entry) -> usize {
-    let EntryPayload::Normal(Payload::Shard(proposal)) = &entry.payload else {
-        return 0;
-    };
-    proposal
-        .batches
-        .iter()
-        .flat_map(|batch| batch.commands.iter())
-        .filter(|command| matches!(command, Command::Enqueue { .. } | Command::Retain { .. }))
-        .count()
 }
 
 /// Converts a range to a start and an exclusive end.

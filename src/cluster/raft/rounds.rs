@@ -1,4 +1,7 @@
-//! Group commit across shards: entries that are written at the same time share one flush.
+//! The budget of log entries, and group commit across shards.
+//!
+//! Every node appends the entries of all groups, so each keeps the same budget by itself. Leaders
+//! that wait for it are due at the same time, and their entries share one flush.
 //!
 //! A *round* has at most one entry of each shard. The first leader whose collected commands are due
 //! starts it. The other leaders follow when that entry reaches their nodes, so no clocks need to
@@ -14,19 +17,17 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 use troupemq_core::token_bucket::TokenBucket;
 
-/// The time from one round to the next, unless clients are waiting. Timers add about 1 ms.
-const INTERVAL: Duration = Duration::from_millis(9);
+/// The budget of all groups together. An entry costs three nodes as much CPU as dozens of commands.
+const ENTRIES_PER_SECOND: f64 = 300.0;
+const BURST_ENTRIES: f64 = 30.0;
+/// The longest wait of a command for others, and so the longest time from one round to the next.
+pub const WAIT_MAX: Duration = Duration::from_millis(10);
 /// Waiting clients can start rounds far more often. A shard without such clients joins none for
 /// this long after its last entry.
 pub const JOIN_PAUSE: Duration = Duration::from_millis(5);
 /// A round is open for this part of the time since the previous one, up to the limit.
 const OPEN_FRACTION: u32 = 3;
 const OPEN_MAX: Duration = Duration::from_millis(3);
-/// Up to this rate in all shards together, a wait would put few messages into one entry.
-const QUIET_MESSAGES_PER_SECOND: f64 = 300.0;
-const QUIET_BURST_MESSAGES: f64 = 30.0;
-/// The cluster counts as busy for this long after it exceeded that rate.
-const BUSY: Duration = Duration::from_millis(100);
 
 /// One node's view of the rounds.
 #[derive(Default)]
@@ -41,7 +42,7 @@ struct State {
     round: Option<Round>,
     /// By group, the index of its last entry that was part of a round.
     last_indexes: BTreeMap<u16, u64>,
-    rate: MessageRate,
+    budget: Budget,
 }
 
 struct Round {
@@ -56,18 +57,29 @@ struct Round {
     awaited: usize,
 }
 
-struct MessageRate {
+struct Budget {
     origin: Instant,
     bucket: TokenBucket,
-    busy_until: Option<Instant>,
+    /// When the last entry that exceeded the budget is paid for.
+    repaid: Option<Instant>,
 }
 
-impl Default for MessageRate {
+impl Default for Budget {
     fn default() -> Self {
         Self {
             origin: Instant::now(),
-            bucket: TokenBucket::new(QUIET_MESSAGES_PER_SECOND, QUIET_BURST_MESSAGES),
-            busy_until: None,
+            bucket: TokenBucket::new(ENTRIES_PER_SECOND, BURST_ENTRIES),
+            repaid: None,
+        }
+    }
+}
+
+impl Budget {
+    /// Entries that do not wait can exceed the budget for good, so the debt is limited.
+    fn charge(&mut self, now: Instant) {
+        let debt = self.bucket.reserve(now - self.origin, WAIT_MAX);
+        if debt != Some(Duration::ZERO) {
+            self.repaid = Some(now + debt.unwrap_or(WAIT_MAX));
         }
     }
 }
@@ -84,14 +96,14 @@ impl Rounds {
     pub fn join(&self, group: u16, now: Instant) {
         let mut state = self.state.lock();
         if let Some(round) = &mut state.round
-            && now < round.started + INTERVAL
+            && now < round.started + WAIT_MAX
             && !round.groups.contains_key(&group)
         {
             round.groups.insert(group, false);
             return;
         }
         let (pause, previous_entries, earlier_entries) =
-            state.round.as_ref().map_or((INTERVAL, 0, 0), |last| {
+            state.round.as_ref().map_or((WAIT_MAX, 0, 0), |last| {
                 (now - last.started, last.entries, last.previous_entries)
             });
         // After a short pause, only the shards that join every round can be expected.
@@ -112,10 +124,11 @@ impl Rounds {
         self.started.notify_waiters();
     }
 
-    /// Records an append that ends at `index`. Returns how long its flush should wait for the other
-    /// entries of its round.
+    /// Charges the budget for an append that ends at `index`. Returns how long its flush should
+    /// wait for the other entries of its round.
     pub fn appended(&self, group: u16, index: u64, now: Instant) -> Option<Duration> {
         let state = &mut *self.state.lock();
+        state.budget.charge(now);
         let round = state.round.as_mut()?;
         if std::mem::replace(round.groups.get_mut(&group)?, true) {
             return None;
@@ -137,20 +150,11 @@ impl Rounds {
         self.state.lock().round.as_ref().is_some_and(is_open)
     }
 
-    /// Counts the messages of appended entries.
-    pub fn count_messages(&self, messages: usize, now: Instant) {
-        let rate = &mut self.state.lock().rate;
-        let now_ms = u64::try_from((now - rate.origin).as_millis()).unwrap_or(u64::MAX);
-        if rate.bucket.take_up_to(messages, now_ms) < messages {
-            rate.busy_until = Some(now + BUSY);
-        }
-    }
-
-    /// When the next round is due, which may have passed. `None` if the cluster is not busy.
+    /// When the budget allows the next round, which may have just passed. `None` while the cluster
+    /// stays within its budget.
     pub fn next_start(&self, now: Instant) -> Option<Instant> {
-        let state = self.state.lock();
-        let due = |round: &Round| round.started + INTERVAL;
-        (state.rate.busy_until > Some(now)).then(|| state.round.as_ref().map_or(now, due))
+        let repaid = self.state.lock().budget.repaid;
+        repaid.filter(|repaid| now < *repaid + WAIT_MAX)
     }
 }
 
@@ -220,16 +224,31 @@ mod tests {
     }
 
     #[test]
-    fn the_cluster_is_busy_only_while_it_exceeds_the_quiet_rate() {
-        for (apart_ms, is_busy) in [(5, false), (2, true)] {
+    fn entries_within_the_budget_cause_no_wait() {
+        let rounds = Rounds::default();
+        let mut now = Instant::now();
+        for group in (0..3).cycle().take(1_000) {
+            now += ms(4);
+            rounds.appended(group, 7, now);
+            assert_eq!(rounds.next_start(now), None);
+        }
+    }
+
+    #[test]
+    fn the_time_between_rounds_grows_with_their_entries_up_to_the_longest_wait() {
+        for (groups, per_second) in [(1, 300), (2, 150), (3, 100), (16, 100)] {
             let rounds = Rounds::default();
             let mut now = Instant::now();
-            for number in 0..1_000 {
-                now += ms(apart_ms);
-                rounds.count_messages(1, now);
-                assert!(number < 100 || rounds.next_start(now).is_some() == is_busy);
-            }
-            assert_eq!(rounds.next_start(now + BUSY), None);
+            let [_burst, steady] = [(); 2].map(|()| {
+                let start = now;
+                for _ in 0..per_second {
+                    round(&rounds, groups, now);
+                    now = rounds.next_start(now).unwrap_or(now);
+                }
+                now - start
+            });
+            assert!(steady.abs_diff(ms(1_000)) < ms(1), "{groups}: {steady:?}");
+            assert_eq!(rounds.next_start(now + WAIT_MAX), None);
         }
     }
 }

@@ -1,11 +1,10 @@
 //! Decides when a leader writes its next log entry.
 //!
-//! While the cluster is busy, a leader collects commands until the next round (see `raft::rounds`),
-//! so that they share an entry. It stops waiting as soon as the clients that it has just answered
-//! have sent again, so one message at a time never waits.
+//! Commands wait for others that can share their entry. A client that has just been answered
+//! waits only for the other such clients, so one message at a time never waits. Other messages
+//! wait until the cluster's budget of entries allows the next one (see `raft::rounds`).
 //!
-//! An entry costs three nodes as much CPU as dozens of commands. Nothing here affects order or
-//! durability.
+//! Nothing here affects order or durability.
 
 use std::time::Duration;
 
@@ -14,15 +13,11 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::raft::rounds::{JOIN_PAUSE, Rounds};
+use crate::raft::rounds::{JOIN_PAUSE, Rounds, WAIT_MAX};
 use crate::replica::{Batch, Command};
 
-/// The longest wait for expected commands.
-const WAIT_MAX: Duration = Duration::from_millis(10);
 /// A publisher is active if its last message is at most this much older than one commit.
 const ACTIVE: Duration = Duration::from_millis(25);
-/// Several clients count as sending for this long after the messages of two were pending together.
-const SEVERAL: Duration = Duration::from_millis(100);
 /// Fewer commands than this are not worth a wait.
 const EXPECTED_MIN: usize = 4;
 /// An entry with fewer commands of active clients does not wait for the entries of other shards.
@@ -47,11 +42,9 @@ enum Wait {
 pub(super) struct Pace {
     wait: Wait,
     arrived: Instant,
-    /// See `Rounds::next_start`, at the time of arrival.
-    next_round: Option<Instant>,
     /// The commands that are likely to be followed by another once they are answered.
     active: usize,
-    pub has_messages: bool,
+    has_messages: bool,
 }
 
 impl Pace {
@@ -59,7 +52,6 @@ impl Pace {
         Self {
             wait: self.wait.min(other.wait),
             arrived: self.arrived.min(other.arrived),
-            next_round: self.next_round.min(other.next_round),
             active: self.active + other.active,
             has_messages: self.has_messages || other.has_messages,
         }
@@ -118,8 +110,6 @@ pub(super) struct Pacer<'a> {
     group: u16,
     /// Indexed by the hash of the client id.
     publishers: Vec<Option<Publisher>>,
-    last_publisher: u64,
-    several_until: Option<Instant>,
     proposed: Option<Instant>,
     commit: Duration,
 }
@@ -132,29 +122,20 @@ impl<'a> Pacer<'a> {
             rounds,
             group,
             publishers,
-            last_publisher: 0,
-            several_until: None,
             proposed: None,
             commit: Duration::ZERO,
         }
     }
 
-    /// Classifies a new batch. `messages_are_pending` says whether earlier ones still wait for
-    /// their commit.
-    pub fn arrived(&mut self, batch: &Batch, messages_are_pending: bool, now: Instant) -> Pace {
+    /// Classifies a new batch.
+    pub fn arrived(&mut self, batch: &Batch, now: Instant) -> Pace {
         let mut active = 0;
         let mut has_messages = false;
         let mut has_others = false;
         for command in batch.commands.iter() {
             if let Some(publisher) = publisher(command) {
-                let hash = HASHER.hash_one(publisher);
-                if std::mem::replace(&mut self.last_publisher, hash) != hash
-                    && (messages_are_pending || has_messages)
-                {
-                    self.several_until = Some(now + SEVERAL);
-                }
                 has_messages = true;
-                active += usize::from(self.is_active(hash, now));
+                active += usize::from(self.is_active(HASHER.hash_one(publisher), now));
             } else if is_handshake(command) {
                 active += 1;
             } else {
@@ -174,7 +155,6 @@ impl<'a> Pacer<'a> {
         Pace {
             wait,
             arrived: now,
-            next_round: self.rounds.next_start(now),
             active,
             has_messages,
         }
@@ -203,13 +183,10 @@ impl<'a> Pacer<'a> {
         }
         let until = match waiting.wait {
             Wait::Nothing => None,
-            Wait::Expected => self
-                .expected
-                .until()
-                .map(|until| until.min(waiting.arrived + WAIT_MAX)),
-            Wait::Round => self.several_until.min(waiting.next_round),
+            Wait::Expected => self.expected.until(),
+            Wait::Round => self.rounds.next_start(now),
         };
-        until.filter(|until| *until > now)
+        Some(until?.min(waiting.arrived + WAIT_MAX)).filter(|until| *until > now)
     }
 
     /// Whether an entry of these batches is part of a round.
@@ -219,7 +196,7 @@ impl<'a> Pacer<'a> {
             // Without replication, the wait costs active clients more than the shared flush saves.
             Wait::Expected if self.rounds.is_single_node => false,
             Wait::Expected => entry.has_messages && entry.active >= ROUND_ACTIVE_MIN,
-            Wait::Round => entry.next_round.is_some() && self.several_until > Some(now),
+            Wait::Round => self.rounds.next_start(now).is_some(),
         }
     }
 

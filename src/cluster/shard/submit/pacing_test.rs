@@ -53,13 +53,20 @@ impl Node {
         }
     }
 
-    /// A node that stays busy, and whose next round is due at 9 ms.
+    /// A node whose budget allows the next round at 10 ms.
     fn busy() -> Self {
         let node = Self::quiet();
-        node.rounds
-            .count_messages(1_000, node.start + Duration::from_secs(10));
         node.rounds.join(1, node.start);
+        node.exceed_budget(0);
         node
+    }
+
+    /// Appends so many entries of another group that the next round is due 10 ms later.
+    fn exceed_budget(&self, ms: u64) {
+        for index in 0..100 {
+            self.rounds
+                .appended(0, index, self.start + Duration::from_millis(ms));
+        }
     }
 }
 
@@ -92,8 +99,7 @@ impl<'a> Leader<'a> {
             commands: Arc::new(commands),
             is_volatile: false,
         };
-        let are_pending = self.waiting.is_some_and(|pace| pace.has_messages);
-        let pace = self.pacer.arrived(&batch, are_pending, self.at(ms));
+        let pace = self.pacer.arrived(&batch, self.at(ms));
         self.waiting = Some(self.waiting.map_or(pace, |waiting| waiting.join(pace)));
         self.due(ms)
     }
@@ -106,6 +112,8 @@ impl<'a> Leader<'a> {
     fn commit(&mut self, from_ms: u64, to_ms: u64) {
         let entry = self.waiting.take().unwrap();
         self.pacer.proposing(entry, false, self.at(from_ms));
+        let Pacer { rounds, group, .. } = self.pacer;
+        rounds.appended(group, 7, self.at(from_ms));
         self.pacer.committed(
             entry,
             Duration::from_millis(to_ms - from_ms),
@@ -116,31 +124,26 @@ impl<'a> Leader<'a> {
 
 #[test]
 fn one_command_at_a_time_never_waits() {
-    let loads: [fn(u64) -> Command; 4] = [
-        |_| message(1),
-        message,
-        |_| handshake(),
-        |_| acknowledgement(),
-    ];
-    for command in loads {
-        let node = Node::busy();
+    for command in [message(1), handshake(), acknowledgement()] {
+        let node = Node::quiet();
         let mut leader = Leader::new(&node, 1);
         for ms in (0..300).step_by(3) {
-            assert_eq!(leader.receive(ms, vec![command(ms)]), ms);
+            assert_eq!(leader.receive(ms, vec![command.clone()]), ms);
             leader.commit(ms, ms + 2);
+            node.exceed_budget(ms);
         }
     }
 }
 
 #[test]
-fn occasional_messages_wait_for_the_next_round_while_several_clients_are_sending() {
+fn occasional_messages_wait_for_the_budget_but_ten_milliseconds_at_most() {
     let node = Node::busy();
     let mut leader = Leader::new(&node, 1);
-    assert_eq!(leader.receive(1, vec![message(1), message(2)]), 9);
-    assert_eq!(leader.receive(8, vec![acknowledgement(), message(3)]), 9);
-    leader.commit(10, 12);
-    assert_eq!(leader.receive(13, vec![message(4)]), 19);
-    leader.commit(20, 22);
+    assert_eq!(leader.receive(1, vec![message(1), message(2)]), 10);
+    assert_eq!(leader.receive(8, vec![acknowledgement(), message(3)]), 10);
+    node.exceed_budget(9);
+    assert_eq!(leader.due(9), 11);
+    leader.commit(11, 12);
     assert_eq!(
         leader.receive(1_001, vec![message(1)]),
         1_001,
@@ -148,8 +151,33 @@ fn occasional_messages_wait_for_the_next_round_while_several_clients_are_sending
     );
 }
 
+/// Publishers take turns to send to one shard, whose commits take 1 ms.
 #[test]
-fn nothing_else_waits_for_the_next_round() {
+fn one_busy_shard_uses_the_whole_budget() {
+    for (apart_ms, entries_expected, wait_ms_max) in [(5, 2_000, 0), (2, 3_000, 3), (1, 3_000, 3)] {
+        let node = Node::quiet();
+        let mut leader = Leader::new(&node, 1);
+        let mut entries = 0_u64;
+        for ms in 0..10_000 {
+            if ms % apart_ms == 0 {
+                leader.receive(ms, vec![message(ms)]);
+            }
+            let Some(waiting) = leader.waiting else {
+                continue;
+            };
+            if leader.pacer.wait_until(waiting, leader.at(ms)).is_none() {
+                let waited = leader.at(ms) - waiting.arrived;
+                assert!(waited <= Duration::from_millis(wait_ms_max), "{waited:?}");
+                leader.commit(ms, ms + 1);
+                entries += 1;
+            }
+        }
+        assert!(entries.abs_diff(entries_expected) < 40, "{entries} entries");
+    }
+}
+
+#[test]
+fn nothing_else_waits_for_the_budget() {
     for command in [
         message(2),
         handshake(),
@@ -160,7 +188,8 @@ fn nothing_else_waits_for_the_next_round() {
         let mut leader = Leader::new(&node, 1);
         leader.receive(1, vec![message(1), message(2)]);
         leader.commit(10, 12);
-        assert_eq!(leader.receive(13, vec![message(3)]), 19);
+        node.exceed_budget(10);
+        assert_eq!(leader.receive(13, vec![message(3)]), 20);
         assert_eq!(leader.receive(14, vec![command]), 14);
     }
 }
@@ -211,14 +240,15 @@ fn no_message_waits_in_a_quiet_cluster() {
 fn waiting_messages_join_the_round_of_another_shard_unless_they_just_had_one() {
     let node = Node::busy();
     let mut leader = Leader::new(&node, 1);
-    assert_eq!(leader.receive(1, vec![message(1), message(2)]), 9);
+    assert_eq!(leader.receive(1, vec![message(1), message(2)]), 10);
     node.rounds.join(2, leader.at(1));
     node.rounds.join(2, leader.at(7));
     assert_eq!(leader.due(7), 7);
     leader.commit(7, 8);
-    assert_eq!(leader.receive(9, vec![message(3)]), 16);
+    node.exceed_budget(7);
+    assert_eq!(leader.receive(9, vec![message(3)]), 17);
     node.rounds.join(2, leader.at(10));
-    assert_eq!(leader.due(10), 16);
+    assert_eq!(leader.due(10), 17);
 }
 
 #[test]

@@ -97,12 +97,7 @@ pub async fn run(
         while waiting.len() < QUEUE_BATCHES_MAX
             && let Some(batch) = received.take().or_else(|| queue.try_recv().ok())
         {
-            let mut pending = in_flight
-                .iter()
-                .map(|entry| entry.pace)
-                .chain(waiting.iter().map(|batch| batch.pace));
-            let messages_are_pending = pending.any(|pace| pace.has_messages);
-            let pace = pacer.arrived(&batch, messages_are_pending, Instant::now());
+            let pace = pacer.arrived(&batch, Instant::now());
             waiting.push_back(Waiting::new(batch, pace));
         }
         if !waiting.is_empty() && !leads(&raft).await {
@@ -285,7 +280,7 @@ mod tests {
         let mut pacer = Pacer::new(&expected, &rounds, 1);
         batches
             .iter()
-            .map(|batch| Waiting::new(batch.clone(), pacer.arrived(batch, false, Instant::now())))
+            .map(|batch| Waiting::new(batch.clone(), pacer.arrived(batch, Instant::now())))
             .collect()
     }
 
