@@ -11,3 +11,4 @@ mod cluster_return;
 mod downloads;
 mod mark;
 mod operator;
+mod waiting_publishers;

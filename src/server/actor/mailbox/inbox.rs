@@ -191,6 +191,7 @@ pub trait InboxHandler: Actor<Context = Context<Self>> + Unpin {
 }
 
 /// Calls `on_mail` whenever the actor's inbox has items. Call it once, when the actor starts.
+/// As the actor's first future, it takes the items before any other future runs.
 pub fn watch_inbox<A: InboxHandler>(ctx: &mut Context<A>) {
     ctx.spawn(InboxWatcher { task: None });
 }

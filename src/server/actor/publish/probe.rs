@@ -359,20 +359,33 @@ pub(super) fn discards_beyond(node: &ServerContext, receiver: &Watched) -> Optio
     (!discards_oldest && !node.resources().reject_when_full).then_some(limit)
 }
 
-/// Waits until a connection's queue has taken what its node has posted for it so far, or that node
-/// has fallen silent.
-pub(crate) async fn reach_connection(node: &ServerContext, cluster: &Cluster, at: ConnectionRef) {
-    if node.is_local(at.key()) {
-        in_memory(node, at.connection).await;
-        return;
+/// A hub on any node. It is addressed by a connection number that its arbiter never assigns, so the
+/// hub itself answers a request for a reading.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct HubRef(ConnectionRef);
+
+impl HubRef {
+    pub(crate) fn of(at: ConnectionRef) -> Self {
+        let connection = ConnectionRef::number(u64::MAX, at.arbiter());
+        Self(ConnectionRef { connection, ..at })
     }
-    while at.node != cluster.node()
-        && cluster.is_responsive(at.node)
-        && ask_peer(node, cluster, at.node, at.connection)
-            .await
-            .is_none()
-    {
-        sleep(RETRY).await;
+
+    /// Waits until the hub has passed on what its node has posted to it so far, or that node has
+    /// fallen silent.
+    pub(crate) async fn reach(self, node: &ServerContext, cluster: &Cluster) {
+        let Self(at) = self;
+        if node.is_local(at.key()) {
+            in_memory(node, at.connection).await;
+            return;
+        }
+        while at.node != cluster.node()
+            && cluster.is_responsive(at.node)
+            && ask_peer(node, cluster, at.node, at.connection)
+                .await
+                .is_none()
+        {
+            sleep(RETRY).await;
+        }
     }
 }
 

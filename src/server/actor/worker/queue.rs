@@ -851,15 +851,19 @@ impl InboxHandler for Queue {
         self.sync_retained();
         self.begin_will_order();
         let mut delivered = false;
-        for item in batch.drain(..) {
+        let mut items = batch.drain(..);
+        while let Some(item) = items.next() {
             self.handle_item(item, ctx);
             // Large messages in this turn may have filled a byte limit. Send some now, so that a
             // fast client does not lose the next ones.
             if !delivered && self.waiting.waiting_bytes() >= BATCH_BYTES_MAX {
                 delivered = true;
-                self.deliver(ctx);
+                if !self.could_pass_will_in(items.as_slice()) {
+                    self.deliver(ctx);
+                }
             }
         }
+        drop(items);
         self.batch = batch;
         self.advance_corrections();
         self.deliver(ctx);

@@ -16,7 +16,8 @@
 //! The first PUBLISH with QoS 0 does not pass through the replicated queues. So it also waits until
 //! all nodes have the Will in those, and `worker/queue/will_order.rs` keeps the order from there.
 //! A queue actor reads its replicated queue by itself, and could find a later message there before a
-//! Will with QoS 0 has reached it. So any first PUBLISH waits until those actors have such a Will.
+//! Will with QoS 0 has reached it. So any first PUBLISH waits until the hubs of those actors have
+//! passed such a Will on. An actor handles its inbox before it reads that queue again.
 //!
 //! A Will that awaits the check of its permission is not in the outbox yet, so that check comes first.
 
@@ -26,13 +27,15 @@ use std::time::Duration;
 
 use actix_rt::time::{sleep, timeout};
 use bytestring::ByteString;
-use futures_util::future::{join_all, try_join_all};
+use futures_util::future::try_join_all;
+use futures_util::{StreamExt, stream};
 
 use crate::actor::context::ServerContext;
 use crate::actor::context::recent_wills::RecentWill;
 use crate::actor::context::signal_bus::BusItem;
 use crate::actor::mailbox::messages::Identity;
-use crate::actor::publish::{self, probe, sparkplug};
+use crate::actor::publish::probe::HubRef;
+use crate::actor::publish::{self, sparkplug};
 use crate::cluster::SubmitError;
 use crate::mqtt::{Message, QoS, ReasonCode};
 use crate::replica::{Command, ConnectionRef, OutboxEvent, Position, ShardId, State, consumer};
@@ -43,6 +46,8 @@ const WAIT_MAX: Duration = Duration::from_secs(10);
 /// The wait for a Will's check looks at this interval. It starts short and doubles, because many clients may be waiting.
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(1);
 const POLL_INTERVAL_MAX: Duration = Duration::from_millis(100);
+/// One connection asks at most this many hubs at a time.
+const PROBES_MAX: usize = 4;
 
 /// Handles an event that this node's replica has appended to an outbox.
 pub(crate) fn on_outbox_event(
@@ -103,8 +108,8 @@ pub(super) struct EarlierWills {
     awaits_peers: bool,
     /// Shards whose queues all nodes must then have.
     barriers: BTreeSet<ShardId>,
-    /// The connections that get a Will from memory, and later messages from a replicated queue.
-    readers: Vec<ConnectionRef>,
+    /// The hubs whose connections get a Will from memory, and later messages from a replicated queue.
+    hubs: BTreeSet<HubRef>,
     /// The conditions above are not complete until a Will has been checked.
     awaits_check: bool,
 }
@@ -138,7 +143,7 @@ impl EarlierWills {
             shards: Vec::new(),
             awaits_peers: !cluster.awaits_disconnected_peer(),
             barriers: BTreeSet::new(),
-            readers: Vec::new(),
+            hubs: BTreeSet::new(),
             awaits_check,
         };
         wills.iter().for_each(|will| earlier.add(node, will));
@@ -150,7 +155,7 @@ impl EarlierWills {
         });
         earlier.wills = wills;
         let is_done =
-            earlier.shards.is_empty() && earlier.barriers.is_empty() && earlier.readers.is_empty();
+            earlier.shards.is_empty() && earlier.barriers.is_empty() && earlier.hubs.is_empty();
         (!is_done || earlier.awaits_peers || awaits_check).then_some(earlier)
     }
 
@@ -176,7 +181,8 @@ impl EarlierWills {
                 shards.insert(shard);
                 self.barriers.extend(connection.map(|_| shard));
             } else if state.persistent && found.qos != QoS::AtMostOnce {
-                self.readers.extend(connection.map(ConnectionRef::from_key));
+                let connection = connection.map(ConnectionRef::from_key);
+                self.hubs.extend(connection.map(HubRef::of));
             }
         }
         self.shards
@@ -207,8 +213,9 @@ impl EarlierWills {
             }
             let barriers = self.barriers.into_iter().map(|it| cluster.barrier(it));
             try_join_all(barriers).await?;
-            let readers = self.readers.into_iter();
-            join_all(readers.map(|at| probe::reach_connection(node, cluster, at))).await;
+            stream::iter(self.hubs)
+                .for_each_concurrent(PROBES_MAX, |hub| hub.reach(node, cluster))
+                .await;
             if self.qos == QoS::AtMostOnce {
                 node.wills.mark_everywhere(&self.client, &self.wills);
             }

@@ -158,6 +158,16 @@ impl Queue {
         waits
     }
 
+    /// Whether an entry of the replicated queue could overtake a Will among these unhandled items.
+    pub(super) fn could_pass_will_in(&self, items: &[QueueItem]) -> bool {
+        let wills = &self.local.node().wills;
+        let is_will = |item: &QueueItem| match item {
+            QueueItem::Push { delivery, .. } => wills.was_published(&delivery.message),
+            _ => false,
+        };
+        self.may_have_entries && items.iter().any(is_will)
+    }
+
     /// Whether the replicated queue waits for the messages in memory.
     pub(super) fn is_entry_waiting(&self) -> bool {
         let places = self.will_order.places.as_ref();
