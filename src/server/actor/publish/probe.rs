@@ -12,7 +12,7 @@ use tokio::time::{sleep, timeout};
 use troupemq_core::backpressure::{Plan, fraction};
 
 use crate::actor::context::ServerContext;
-use crate::actor::flow::receiver_window::Usage;
+use crate::actor::flow::receiver_window::{ReceiverWindows, Usage};
 use crate::actor::flow::send_ahead;
 use crate::actor::mailbox::messages::HubItem;
 use crate::cluster::{Cluster, PeerMessage, QueueReading};
@@ -425,21 +425,29 @@ async fn ask_peer(
     peer: NodeId,
     connection: u64,
 ) -> Option<QueueReading> {
-    let ticket = node
-        .limits
-        .windows
-        .next_probe
-        .fetch_add(1, Ordering::Relaxed);
+    let send = |ticket| cluster.send(peer, PeerMessage::ReadQueue { ticket, connection });
+    ask(&node.limits.windows, send).await
+}
+
+/// Waits for the answer to the request that `send` makes with a new ticket.
+async fn ask(windows: &ReceiverWindows, send: impl FnOnce(u64) -> bool) -> Option<QueueReading> {
+    let ticket = windows.next_probe.fetch_add(1, Ordering::Relaxed);
     let (sender, answer) = oneshot::channel();
-    node.limits.windows.probes.lock().insert(ticket, sender);
-    let is_sent = cluster.send(peer, PeerMessage::ReadQueue { ticket, connection });
-    let reading = if is_sent {
-        timeout(WAIT_MAX, answer).await.ok().and_then(Result::ok)
-    } else {
-        None
-    };
-    node.limits.windows.probes.lock().remove(&ticket);
-    reading
+    windows.probes.lock().insert(ticket, sender);
+    let _pending = Pending(windows, ticket);
+    if !send(ticket) {
+        return None;
+    }
+    timeout(WAIT_MAX, answer).await.ok()?.ok()
+}
+
+/// Forgets a request when its caller stops waiting.
+struct Pending<'a>(&'a ReceiverWindows, u64);
+
+impl Drop for Pending<'_> {
+    fn drop(&mut self) {
+        self.0.probes.lock().remove(&self.1);
+    }
 }
 
 /// Answers a peer's request for a reading.
@@ -458,5 +466,23 @@ pub(crate) fn for_peer(node: &Arc<ServerContext>, peer: NodeId, ticket: u64, con
 pub(crate) fn from_peer(node: &ServerContext, ticket: u64, reading: QueueReading) {
     if let Some(asked) = node.limits.windows.probes.lock().remove(&ticket) {
         let _ = asked.send(reading);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_cancelled_or_unsent_request_leaves_no_ticket() {
+        let windows = ReceiverWindows::default();
+        let mut asking = Box::pin(ask(&windows, |_| true));
+        assert!(asking.as_mut().now_or_never().is_none());
+        assert!(ask(&windows, |_| false).await.is_none());
+        assert_eq!(windows.probes.lock().len(), 1);
+        drop(asking);
+        assert!(windows.probes.lock().is_empty());
     }
 }
