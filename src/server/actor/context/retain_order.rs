@@ -4,6 +4,7 @@
 //! one such chain for each publisher, which orders the routing of its messages. Another one for each
 //! of its topics orders their retention. `publish::retain_first` says when a message waits.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -20,7 +21,7 @@ use crate::mqtt::Message;
 type Key = (ByteString, ByteString);
 pub(crate) type Done = Shared<oneshot::Receiver<()>>;
 
-/// The last link of each chain.
+/// The chains of a node.
 #[derive(Default, Clone)]
 pub struct RetainOrder(Arc<Inner>);
 
@@ -33,7 +34,9 @@ struct Inner {
 
 #[derive(Default)]
 struct Chains {
-    last: AHashMap<Key, (u64, Done)>,
+    /// The number of each chain's last link.
+    last: AHashMap<Key, u64>,
+    links: BTreeMap<u64, Done>,
     next_number: u64,
 }
 
@@ -48,11 +51,9 @@ pub struct PendingRetain {
 impl Drop for PendingRetain {
     fn drop(&mut self) {
         let Inner { chains, has_chains } = &*self.order.0;
-        let last = &mut chains.lock().last;
-        if last
-            .get(&self.key)
-            .is_some_and(|(number, _)| *number == self.number)
-        {
+        let Chains { last, links, .. } = &mut *chains.lock();
+        links.remove(&self.number);
+        if last.get(&self.key) == Some(&self.number) {
             last.remove(&self.key);
             has_chains.store(!last.is_empty(), Ordering::Release);
         }
@@ -90,15 +91,24 @@ impl RetainOrder {
         self.last(|| Some(routing_key(publisher)))
     }
 
-    /// One future per chain, which resolves when its present links are dropped.
-    pub(crate) fn pending(&self) -> Vec<Done> {
+    /// Resolves when the present links of all chains are dropped. It keeps no list of them, because
+    /// the monitor of every receiver may be waiting.
+    pub(crate) async fn drained(&self) {
+        let end = self.0.chains.lock().next_number;
+        while let Some(newest) = self.newest_before(end) {
+            let _ = newest.await;
+        }
+    }
+
+    fn newest_before(&self, end: u64) -> Option<Done> {
         let chains = self.0.chains.lock();
-        chains.last.values().map(|(_, done)| done.clone()).collect()
+        Some(chains.links.range(..end).next_back()?.1.clone())
     }
 
     fn last(&self, key: impl FnOnce() -> Option<Key>) -> Option<Done> {
         let key = self.0.has_chains.load(Ordering::Acquire).then(key)??;
-        Some(self.0.chains.lock().last.get(&key)?.1.clone())
+        let chains = self.0.chains.lock();
+        chains.links.get(chains.last.get(&key)?).cloned()
     }
 
     fn follow_key(&self, key: impl Fn() -> Option<Key>) -> Option<(Done, PendingRetain)> {
@@ -112,7 +122,8 @@ impl RetainOrder {
         let mut chains = self.0.chains.lock();
         let number = chains.next_number;
         chains.next_number += 1;
-        let before = chains.last.insert(key.clone(), (number, receiver.shared()));
+        chains.links.insert(number, receiver.shared());
+        let before = chains.last.insert(key.clone(), number);
         self.0.has_chains.store(true, Ordering::Release);
         let link = PendingRetain {
             order: self.clone(),
@@ -120,7 +131,7 @@ impl RetainOrder {
             number,
             _done: sender,
         };
-        (before.map(|(_, done)| done), link)
+        (before.and_then(|it| chains.links.get(&it).cloned()), link)
     }
 }
 
@@ -175,6 +186,20 @@ mod tests {
             "the third is on its way"
         );
         drop(third);
-        assert!(order.pending().is_empty());
+        let chains = order.0.chains.lock();
+        assert!(chains.last.is_empty() && chains.links.is_empty());
+    }
+
+    #[test]
+    fn draining_waits_for_all_earlier_links_and_for_no_later_one() {
+        let order = RetainOrder::default();
+        let [older, newer] = ["p", "q"].map(|publisher| order.enter(&message("t", publisher)));
+        let mut drained = Box::pin(order.drained());
+        assert!(drained.as_mut().now_or_never().is_none());
+        let _later = order.enter(&message("t", "p"));
+        drop(newer);
+        assert!(drained.as_mut().now_or_never().is_none());
+        drop(older);
+        assert!(drained.now_or_never().is_some());
     }
 }
