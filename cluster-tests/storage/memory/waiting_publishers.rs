@@ -87,3 +87,20 @@ async fn first_messages_behind_wills_with_many_subscribers_take_little_memory() 
     let grown_mib = burst(&mut node, &mut devices, &[]).await;
     assert!(grown_mib < 24, "the peak grew by {grown_mib} MiB");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn bursts_behind_retained_messages_take_little_memory() {
+    let _permit = acquire(Weight::Node);
+    let Some(mut node) = limited_node() else {
+        return;
+    };
+    let _reader = connect(&node, 1, &Options::v5("reader"), Some("state")).await;
+    let mut devices = connect(&node, 120, &Options::v5("device"), None).await;
+    let mut packets = vec![publish("unread", b"", AtMostOnce); 250];
+    packets[0] = Publish {
+        retain: true,
+        ..publish("state", b"on", AtMostOnce)
+    };
+    let grown_mib = burst(&mut node, &mut devices, &packets).await;
+    assert!(grown_mib < 48, "the peak grew by {grown_mib} MiB");
+}

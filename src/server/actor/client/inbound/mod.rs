@@ -27,6 +27,9 @@ pub(super) const STORING_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// A client with no more than this waiting is read even if the node's budget for such bytes is used
 /// up.
 const STORING_BYTES_MIN: usize = 16 * 1024;
+/// While that budget is used up, a client has at most this many messages waiting for a retention.
+/// Each takes a task, which is far larger than a small message.
+const BEHIND_RETAINED_MAX: usize = 4;
 /// A larger message counts as this size. One message of any size therefore does not pause reading,
 /// so the client's pings are answered, but two large ones do.
 pub(super) const COUNTED_BYTES_MAX: usize = STORING_BYTES_MAX / 4 * 3;
@@ -42,7 +45,7 @@ pub(super) struct Inbound {
 
 #[derive(Debug, Default)]
 pub(super) struct Extras {
-    /// Set while messages wait for the Will of an earlier connection.
+    /// Set while messages wait for the Will of an earlier connection, or for earlier requests.
     behind_will: Option<Vec<PublishRequest>>,
     /// Messages that wait until their receivers have room.
     held: Option<Box<held::Held>>,
@@ -114,7 +117,23 @@ impl Client {
             waiting.push(request);
         } else {
             self.offer(request);
+            if self.has_too_many_behind_retained() {
+                // Its result is handled after those of the earlier requests.
+                self.hold_publishes_until(std::future::ready(true));
+            }
         }
+    }
+
+    /// `stores_too_much` stops only the next read, and one read can hold hundreds of messages.
+    fn has_too_many_behind_retained(&self) -> bool {
+        let node = self.local.node();
+        self.deferred.len() >= BEHIND_RETAINED_MAX
+            && node.memory().storing.is_exceeded()
+            && !self.awaits_will()
+            && self
+                .identity
+                .as_ref()
+                .is_some_and(|it| node.detours.routed(it.client()).is_some())
     }
 
     /// Holds back the client's messages if they could overtake the Will of an earlier connection.

@@ -44,8 +44,8 @@ pub(super) enum ReadBlock {
     FirstWindow,
     /// The next packet needs the result of a pending request.
     Requests,
-    /// A message waits for the Will of an earlier connection or for a claim, which is a pending
-    /// request.
+    /// A message waits for the Will of an earlier connection or for a claim, or too many wait for a
+    /// retention. Each of these is a pending request.
     EarlierWill,
     /// Too many bytes wait to be stored, in pending requests.
     Storing,
