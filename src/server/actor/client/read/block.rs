@@ -49,7 +49,8 @@ pub(super) enum ReadBlock {
     EarlierWill,
     /// Too many bytes wait to be stored, in pending requests.
     Storing,
-    /// Too many messages are held, until a receiver has room or a request completes.
+    /// Too many messages are held, until a receiver has room or a request completes. A connection
+    /// that is about to end still handles what it has read.
     Held,
     /// Packets wait for the authorization service, and the node has no memory for more. The answer
     /// wakes the task.
@@ -87,7 +88,7 @@ impl Client {
             ReadBlock::EarlierWill
         } else if input >= Input::Probe && self.stores_too_much() {
             ReadBlock::Storing
-        } else if input >= Input::Probe && self.holds_too_much() {
+        } else if self.holds_too_much() && (input >= Input::Probe || !self.is_about_to_end()) {
             ReadBlock::Held
         } else if input >= Input::Probe && self.has_too_much_unanswered() {
             ReadBlock::Authorization
@@ -102,6 +103,10 @@ impl Client {
     #[inline]
     pub(in crate::actor::client) fn may_take(&self, input: Input) -> bool {
         self.read_block(input).is_none()
+    }
+
+    fn is_about_to_end(&self) -> bool {
+        self.has_takeover_flush() || self.writer.has_failed() || self.lifecycle.is_peer_gone()
     }
 
     /// Whether buffered packets wait for the node to catch up. A CONNECT does not, so that it can

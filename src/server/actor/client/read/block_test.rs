@@ -56,7 +56,7 @@ const ROWS: &[Row] = &[
     (ReadBlock::Storing, Input::Probe, |client| {
         client.inbound.add_storing(STORING_BYTES_MAX + 1)
     }),
-    (ReadBlock::Held, Input::Probe, |client| {
+    (ReadBlock::Held, Input::Packet, |client| {
         client.set_held_bytes(STORING_BYTES_MAX + 1)
     }),
     (ReadBlock::Unwritable, Input::NextRead, |client| {
@@ -77,6 +77,19 @@ fn each_reason_blocks_its_input_and_the_later_ones() {
                 INPUTS.map(|input| (input >= first).then_some(block))
             );
         }
+    });
+}
+
+#[test]
+fn held_messages_hide_no_read_packet_from_a_takeover() {
+    actix_rt::System::new().block_on(async {
+        let mut client = connected();
+        client.set_held_bytes(STORING_BYTES_MAX + 1);
+        client.begin_takeover_flush(oneshot::channel().0);
+        assert_eq!(
+            INPUTS.map(|input| client.read_block(input)),
+            INPUTS.map(|input| (input >= Input::Probe).then_some(ReadBlock::Held))
+        );
     });
 }
 
