@@ -225,6 +225,12 @@ impl ClientQueue {
         self.normal.first()
     }
 
+    /// Whether the live delivery with this number is waiting.
+    #[doc(hidden)]
+    pub fn has_live(&self, number: u64) -> bool {
+        self.qos0.contains(number) || self.normal.contains(number)
+    }
+
     /// The first `max` waiting deliveries, in order of arrival.
     pub fn oldest(&self, max: usize) -> impl Iterator<Item = &Delivery> {
         let mut first: Vec<(u64, &Delivery)> = Vec::new();
@@ -408,6 +414,11 @@ impl List {
 
     fn first(&self) -> Option<u64> {
         self.slots.front().map(|(number, _)| *number)
+    }
+
+    fn contains(&self, number: u64) -> bool {
+        let at = self.slots.partition_point(|(other, _)| *other < number);
+        matches!(self.slots.get(at), Some((found, Some(_))) if *found == number)
     }
 
     fn first_from(&self, from: u64) -> Option<u64> {

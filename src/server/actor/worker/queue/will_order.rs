@@ -195,6 +195,10 @@ impl Queue {
             {
                 oldest.remove();
             }
+            // Expired and dropped messages can leave from behind a first one that stays.
+            if kept.len() > 2 * queue.len() {
+                kept.retain(|number, _| queue.has_live(*number));
+            }
         }
     }
 
@@ -220,5 +224,57 @@ impl Queue {
             .node()
             .cluster()?
             .read(grant.shard, |state| read(state, grant.client()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::actor::fixture::{local, message};
+    use crate::actor::mailbox::inbox::Mailbox;
+    use crate::actor::publish::delivery;
+    use crate::mqtt::{Origin, SubscriptionIds};
+    use crate::replica::{Position, ShardId};
+
+    fn queue() -> Queue {
+        Queue::new(local(), 1, Mailbox::new(Arc::default()))
+    }
+
+    fn of_client(message_expiry_interval: Option<u32>) -> Delivery {
+        let message = Arc::new(Message {
+            message_expiry_interval,
+            origin: Origin::Client("c".into()),
+            ..Message::clone(&message(1))
+        });
+        let ids = SubscriptionIds::new();
+        delivery(&message, QoS::AtMostOnce, false, ids)
+    }
+
+    #[test]
+    fn messages_that_expire_behind_a_waiting_one_leave_no_places() {
+        let mut queue = queue();
+        queue.push(Box::new(of_client(None)), false);
+        for _ in 0..100 {
+            queue.push(Box::new(of_client(Some(1))), false);
+            assert_eq!(queue.waiting.take_expired(&queue.local, u64::MAX).len(), 1);
+        }
+        let places = &queue.will_order.places.as_ref().unwrap().qos0;
+        assert!(places.contains_key(&0) && places.len() < 10, "{places:?}");
+    }
+
+    #[test]
+    fn entries_could_pass_only_a_will_among_the_unhandled_items() {
+        let mut queue = queue();
+        queue.may_have_entries = true;
+        let items = [QueueItem::Push {
+            delivery: Box::new(of_client(None)),
+            retained: false,
+        }];
+        assert!(!queue.could_pass_will_in(&items));
+        let wills = &queue.local.node().wills;
+        wills.record(ShardId(0), Position::default(), &of_client(None).message);
+        assert!(queue.could_pass_will_in(&items));
     }
 }
