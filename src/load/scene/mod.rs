@@ -13,6 +13,7 @@ mod settings;
 mod verdict;
 
 use std::cell::RefCell;
+use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -480,7 +481,8 @@ async fn reconnect<M: Machine>(
             }
             Ok::<_, Failure>(client)
         };
-        match attempt.await {
+        let outcome = thread.reconnects.run(pin!(attempt)).await;
+        match outcome {
             Ok(client) => {
                 add(&thread.counters.connected, 1);
                 state.control.reset();

@@ -4,4 +4,5 @@ pub(crate) mod control;
 pub(crate) mod drive;
 pub(crate) mod pace;
 pub(crate) mod thread;
+pub(crate) mod turns;
 pub(crate) mod worker_pool;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::control::Control;
+use super::turns::Turns;
 use crate::measure::clock::Clock;
 use crate::measure::counters::Counters;
 
@@ -25,6 +26,7 @@ pub(crate) struct Thread {
     pub(crate) scratch: RefCell<Vec<u8>>,
     /// Latencies of the current read, batched so that recording them takes one lock.
     pub(crate) latencies: RefCell<Vec<u64>>,
+    pub(crate) reconnects: Turns,
     controls: RefCell<Vec<Arc<Control>>>,
     phase: Cell<Phase>,
 }
@@ -60,6 +62,7 @@ impl Thread {
             counters,
             scratch: RefCell::default(),
             latencies: RefCell::default(),
+            reconnects: Turns::default(),
             controls: RefCell::default(),
             phase: Cell::new(Phase::Preparing),
         }
