@@ -23,6 +23,8 @@ use crate::common::process::output;
 const GENERATE: &str = "--generate-passwords";
 const NO_SCRAM: &str = "--no-scram";
 const BUILT_IN_USERS: &str = "<security><authentication><built-in/></authentication></security>";
+/// Without it, 0.4.0 imports the large fleet's users for minutes in every round.
+const QUICK_IMPORT: &str = "<built-in><password-iterations>1</password-iterations></built-in>";
 /// This is what `troupemq init` writes, besides the grace period.
 const RECOMMENDED: &str = "<security>
         <authentication><built-in/></authentication>
@@ -87,7 +89,10 @@ impl Tls {
                 ..shape
             })?,
             Self::Recommended | Self::LargeFleet => with_users(Shape {
-                more: RECOMMENDED,
+                more: &match self {
+                    Self::LargeFleet => RECOMMENDED.replace("<built-in/>", QUICK_IMPORT),
+                    _ => RECOMMENDED.to_owned(),
+                },
                 grace_period_s: Some(GRACE_PERIOD_S),
                 protection: "<connect-overload-protection/>",
                 peer_keystore: Some(&ecdsa),
