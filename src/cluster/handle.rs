@@ -429,6 +429,15 @@ impl Cluster {
         self.inner.node.unconsumed.load(Ordering::Relaxed)
     }
 
+    /// Whether a message that was published on any node has been stored for a queue in this time.
+    #[doc(hidden)]
+    pub fn has_stored_message_within(&self, time: Duration) -> bool {
+        self.local_shards().iter().any(|shard| {
+            let at_ms = shard.message_ms.load(Ordering::Relaxed);
+            at_ms > 0 && Duration::from_millis(monotonic_ms().saturating_sub(at_ms)) < time
+        })
+    }
+
     /// How often a lagging peer was excluded from acknowledgement waits.
     pub fn excluded_total(&self) -> u64 {
         self.inner.node.visibility.excluded_total()

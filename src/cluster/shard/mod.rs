@@ -17,6 +17,7 @@ use std::time::Duration;
 use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
 use tokio::sync::watch;
 
+use crate::env::clock::monotonic_ms;
 use crate::hooks::Hooks;
 use crate::raft::Payload;
 use crate::raft::state_machine::Machine;
@@ -76,6 +77,8 @@ pub struct Shard {
     taken: watch::Sender<Vec<Position>>,
     /// See [`Self::last_connect_index`]. 0 stands for `None`.
     connect_index: AtomicU64,
+    /// When a published message was last applied for a queue, in monotonic ms. 0 means never.
+    pub(crate) message_ms: AtomicU64,
     hooks: Arc<dyn Hooks>,
     visibility: Arc<Visibility>,
     disk: Disk,
@@ -145,6 +148,7 @@ impl Shard {
             retained: RetainedTotals::of(&state),
             taken: watch::Sender::new(vec![Position::default(); visibility.applied.len()]),
             connect_index: AtomicU64::new(0),
+            message_ms: AtomicU64::new(0),
             state: RwLock::new(state),
             submitter: Arc::new(Submitter::new(id, node, incarnation)),
             clock,
@@ -316,6 +320,14 @@ impl Shard {
     }
 }
 
+/// `Retain` is left out, because the birth messages of a connect storm belong to that storm.
+fn is_message(command: &Command) -> bool {
+    match command {
+        Command::Whole { command, .. } | Command::Unheard(command) => is_message(command),
+        command => matches!(command, Command::Enqueue { .. } | Command::Receive { .. }),
+    }
+}
+
 impl Machine for Shard {
     fn apply(&self, index: u64, payload: &Payload) {
         let Payload::Shard(proposal) = payload else {
@@ -333,6 +345,10 @@ impl Machine for Shard {
             .any(is_restore);
         if restores {
             self.connect_index.store(0, Ordering::Release);
+        }
+        let has_message = |batch: &Batch| batch.commands.iter().any(is_message);
+        if proposal.batches.iter().any(has_message) {
+            self.message_ms.store(monotonic_ms(), Ordering::Relaxed);
         }
         let presence_bytes = self.hooks.presence_bytes();
         let (mut applied, mut queue_events) = {

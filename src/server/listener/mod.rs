@@ -96,8 +96,7 @@ impl Bound {
 struct Listener {
     endpoint: Endpoint,
     options: ListenerOptions,
-    /// Whether handshakes wait for the [`HandshakePacer`]. Plain TCP has none, and the accept loop
-    /// paces it.
+    /// Whether new connections wait for the [`HandshakePacer`].
     is_paced: bool,
     port: Arc<ClientPort>,
 }
@@ -207,8 +206,7 @@ pub fn start_with_tickets(
     };
     let is_paced = settings
         .connect_overload
-        .is_some_and(|limit| limit.rate.is_infinite())
-        && !endpoint.is_plain();
+        .is_some_and(|limit| limit.rate.is_infinite());
     let listener = Arc::new(Listener {
         endpoint,
         options,
@@ -223,6 +221,7 @@ pub fn start_with_tickets(
         arbiter.spawn_fn(move || {
             let Some(local) = local() else { return };
             handshake_limit::set_share(local.node().resources(), local.node().hubs().len());
+            HandshakePacer::current().set_window(&local.connect_window);
             actix_rt::spawn(accept(socket, local, stop, listener, admission, files));
         });
     }
@@ -321,7 +320,9 @@ async fn accept(
         socket::accept_loop(socket, stop.clone(), |stream, peer| {
             admit(stream, peer);
             async {
-                if listener.is_paced {
+                if listener.is_paced && listener.endpoint.is_plain() {
+                    HandshakePacer::current().wait_after_plain_accept().await;
+                } else if listener.is_paced {
                     HandshakePacer::current().wait_for_capacity().await;
                 }
             }

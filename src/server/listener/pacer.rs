@@ -5,6 +5,8 @@
 //! connection first. An arbiter with no other work starts the next slice at once, so no timer or
 //! CPU estimate is needed.
 //!
+//! A slice also waits for room in the arbiter's [`ConnectWindow`], and has no more steps than that.
+//!
 //! A *step* is one poll of a handshake. A handshake that waits for its peer has no step to run, and
 //! delays nobody.
 
@@ -17,6 +19,8 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use tokio::time::Instant;
+
+use crate::actor::worker::connect_window::ConnectWindow;
 
 /// The slice of an arbiter with little other work. It is enough for a few TLS handshakes.
 const SLICE_MIN: Duration = Duration::from_micros(500);
@@ -49,6 +53,11 @@ pub(super) struct HandshakePacer {
     other_work: Cell<Duration>,
     /// The used part of the current slice.
     used: Cell<Duration>,
+    /// The steps that the current slice may still run. `None` before the first has ended.
+    steps_left: Cell<Option<usize>>,
+    window: RefCell<Rc<ConnectWindow>>,
+    /// Plain connections since an accept loop last waited for the window.
+    plain_accepts: Cell<usize>,
     /// Whether `run` is running. It is while the slice is used up or a handshake waits.
     is_running: Cell<bool>,
 }
@@ -65,6 +74,14 @@ impl HandshakePacer {
     /// The pacer of the current arbiter.
     pub(super) fn current() -> Rc<Self> {
         CURRENT.with(Rc::clone)
+    }
+
+    pub(super) fn set_window(&self, window: &Rc<ConnectWindow>) {
+        self.window.replace(Rc::clone(window));
+    }
+
+    fn window(&self) -> Rc<ConnectWindow> {
+        Rc::clone(&self.window.borrow())
     }
 
     pub(super) fn ticket(self: &Rc<Self>) -> Ticket {
@@ -95,16 +112,30 @@ impl HandshakePacer {
         }
     }
 
+    /// Follows the accept of a connection without a handshake. Returns when the next may follow.
+    pub(super) async fn wait_after_plain_accept(&self) {
+        let window = self.window();
+        self.plain_accepts.update(|count| count.saturating_add(1));
+        if self.plain_accepts.get() >= window.room() {
+            // The accepted connections enter the window once they have been read.
+            tokio::task::yield_now().await;
+            window.wait_for_room().await;
+            self.plain_accepts.set(0);
+        }
+    }
+
     fn slice(&self) -> Duration {
         (self.other_work.get() / OTHER_WORK_RATIO).clamp(SLICE_MIN, SLICE_MAX)
     }
 
     fn is_slice_used_up(&self) -> bool {
-        self.used.get() >= self.slice()
+        self.used.get() >= self.slice() || self.steps_left.get() == Some(0)
     }
 
     fn charge(self: &Rc<Self>, step: Duration) {
         self.used.update(|used| used + step);
+        self.steps_left
+            .update(|left| left.map(|left| left.saturating_sub(1)));
         if self.is_slice_used_up() && !self.is_running.replace(true) {
             actix_rt::spawn(Rc::clone(self).run());
         }
@@ -116,7 +147,9 @@ impl HandshakePacer {
             let began = Instant::now();
             // This polls the sockets, and returns after the tasks that are ready have run.
             tokio::task::yield_now().await;
-            self.start_slice(began.elapsed());
+            let last_pass = began.elapsed();
+            let room = self.window().wait_for_room().await;
+            self.start_slice(last_pass, room);
             if !self.has_waiting() {
                 break;
             }
@@ -124,7 +157,8 @@ impl HandshakePacer {
         self.is_running.set(false);
     }
 
-    fn start_slice(&self, last_pass: Duration) {
+    fn start_slice(&self, last_pass: Duration, room: usize) {
+        self.steps_left.set(Some(room));
         self.other_work
             .set(last_pass.saturating_sub(self.used.take()));
         let steps = usize::try_from(self.slice().as_micros() / SHORT_STEP.as_micros())
@@ -132,7 +166,7 @@ impl HandshakePacer {
         self.waiting
             .borrow()
             .values()
-            .take(steps)
+            .take(steps.min(room))
             .for_each(Waker::wake_by_ref);
     }
 }

@@ -116,3 +116,46 @@ async fn a_handshake_in_many_pieces_loses_its_position() {
     let ends = try_join_all(storm(100)).await.unwrap();
     assert!(ends[99] <= began + 100 * STEP + STEPS_IN_ORDER * SLICE_MIN);
 }
+
+/// Runs a storm in which each client ends as a connect that takes 30 ms and does not grow the window.
+/// Returns the most connects that were pending at a time.
+async fn most_pending(is_plain: bool, has_messages: bool) -> usize {
+    let pacer = HandshakePacer::current();
+    let window = Rc::<ConnectWindow>::default();
+    pacer.set_window(&window);
+    if let Some(first) = window.begin(has_messages) {
+        first.end(true);
+    }
+    let counts = Rc::new((Cell::new(0), Cell::new(0)));
+    let mut clients = Vec::new();
+    for _ in 0..300 {
+        let handshake = (!is_plain).then(|| spawn_paced(async { compute(STEP) }));
+        let (window, counts) = (Rc::clone(&window), Rc::clone(&counts));
+        clients.push(actix_rt::spawn(async move {
+            if let Some(handshake) = handshake {
+                handshake.await.unwrap();
+            }
+            let (pending, most) = &*counts;
+            let _connect = window.begin(has_messages);
+            pending.set(pending.get() + 1);
+            most.set(usize::max(most.get(), pending.get()));
+            tokio::time::sleep(Duration::from_millis(30)).await;
+            pending.set(pending.get() - 1);
+        }));
+        if is_plain {
+            pacer.wait_after_plain_accept().await;
+        }
+    }
+    try_join_all(clients).await.unwrap();
+    counts.1.get()
+}
+
+#[actix_rt::test]
+async fn new_connections_wait_for_the_connect_window_only_while_messages_are_stored() {
+    tokio::time::pause();
+    for is_plain in [false, true] {
+        let limited = most_pending(is_plain, true).await;
+        let unlimited = most_pending(is_plain, false).await;
+        assert!(limited <= 32 && unlimited >= 100, "{limited}, {unlimited}");
+    }
+}

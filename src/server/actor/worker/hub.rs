@@ -31,6 +31,7 @@ use crate::signal::ConnectionFacts;
 use crate::signal::presence_topic::is_presence;
 
 use super::close_pacer::ClosePacer;
+use super::connect_window::ConnectWindow;
 use super::inspection::{self, Negotiated};
 use super::ledger::Ledger;
 use super::match_cache::MatchCache;
@@ -105,6 +106,7 @@ pub struct Local {
     pub(super) corrections: RefCell<Corrections>,
     pub(crate) paused_reads: PausedReads,
     pub(crate) close_pacer: Rc<ClosePacer>,
+    pub(crate) connect_window: Rc<ConnectWindow>,
     pub(crate) negotiated: RefCell<Negotiated>,
 }
 
@@ -125,6 +127,7 @@ impl Local {
             corrections: RefCell::default(),
             paused_reads: PausedReads::default(),
             close_pacer: Rc::default(),
+            connect_window: Rc::default(),
             negotiated: RefCell::default(),
         })
     }

@@ -2,6 +2,7 @@
 
 pub(crate) mod ack_delay;
 pub(crate) mod close_pacer;
+pub(crate) mod connect_window;
 mod fast_path;
 pub(crate) mod fetch;
 pub mod hub;

@@ -2,7 +2,8 @@
 //!
 //! 1. `login` handles `Effect::Authenticate`. It checks the connection limit, the bans and the
 //!    credentials. `scope` then adds the mount point and the authorization service.
-//! 2. `startup` handles `Effect::Register`. It holds the CONNECT while the node starts.
+//! 2. `startup` handles `Effect::Register`. It holds the CONNECT while the node starts. `abandoned`
+//!    ignores it if its client gave up in a storm.
 //! 3. `register` refuses the CONNECT for any other reason (`refuse_connect`), or builds its
 //!    command. An authorization service is first asked about the subscriptions that it would
 //!    resume, and `memory` charges the session.
@@ -10,6 +11,7 @@
 //! 5. `registering` awaits the outcome, and undoes the registration if the client has gone.
 //! 6. `register` passes the outcome to the machine, which sends CONNACK, and starts the deliveries.
 
+mod abandoned;
 mod address_text;
 mod login;
 mod memory;

@@ -11,6 +11,7 @@ use crate::actor::client::{Client, reauthorize};
 use crate::actor::findings::RefusalCause;
 use crate::actor::mailbox::clock;
 use crate::actor::mailbox::messages::{Grant, Identity};
+use crate::actor::worker::connect_window::MESSAGES_WITHIN;
 use crate::auth::Refusal;
 use crate::cluster::Cluster;
 use crate::mqtt::ReasonCode;
@@ -60,10 +61,19 @@ impl Client {
         if checks_owner {
             command.restrict_to_owner();
         }
+        let has_messages = self
+            .local
+            .node()
+            .cluster()
+            .is_some_and(|cluster| cluster.has_stored_message_within(MESSAGES_WITHIN));
+        let pending = self.local.connect_window.begin(has_messages);
         let outcome = self.submit_connect(command, identity.clone(), self.stored_window(window));
         self.identity = Some(identity);
         self.defer(outcome, move |outcome, client, ctx| {
             drop((admitted, charge));
+            if let Some(pending) = pending {
+                pending.end(outcome.is_ok());
+            }
             if let Ok(claim) = &outcome {
                 client.open_grammar(clean_start, window, claim.session_present());
             }

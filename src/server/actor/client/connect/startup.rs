@@ -27,7 +27,7 @@ impl Client {
             && (has_served(node) || !node.settings.session.redirects_connects()))
         .then(|| node.held_connects.hold(size_bytes(&registration)));
         let Some(held) = held.flatten() else {
-            return self.register(registration);
+            return self.register_unless_abandoned(registration);
         };
         let start = started(Arc::clone(node), Arc::clone(&self.principal));
         self.defer(start, move |(), client, ctx| {
