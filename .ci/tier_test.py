@@ -93,5 +93,26 @@ class TierTest(unittest.TestCase):
         self.assertEqual([module for module in modules if "interop" in module], [])
 
 
+class CompilerTest(unittest.TestCase):
+    def added(self, arguments: str) -> str:
+        """What .ci/rustc adds to these arguments."""
+        command = [str(ROOT / ".ci/rustc"), "echo", *arguments.split()]
+        return subprocess.check_output(command, env={"PATH": os.environ["PATH"]}, text=True).strip().removeprefix(arguments)
+
+    def test_assertions_and_overflow_checks_stay_on(self) -> None:
+        source = "pub fn f(a: u8) -> u8 { debug_assert!(a > 0); a + 1 }"
+        for level in ("", " -C opt-level=2 -C debug-assertions=on"):
+            with tempfile.TemporaryDirectory() as folder:
+                arguments = f"- --crate-type lib --emit=dep-info,link --emit=mir=- --out-dir {folder}{level}"
+                command = ["rustc", *(arguments + self.added(arguments)).split()]
+                code = subprocess.check_output(command, input=source, cwd=ROOT, text=True)
+            self.assertIn("assertion failed: a > 0", code)
+            self.assertIn("which would overflow", code)
+
+    def test_no_crate_gains_assertions_and_incremental_builds_are_unchanged(self) -> None:
+        for options in ("-C debug-assertions=off", "-C opt-level=3", "-C incremental=folder"):
+            self.assertEqual(self.added(f"--emit=dep-info,link {options}"), "", options)
+
+
 if __name__ == "__main__":
     unittest.main()
