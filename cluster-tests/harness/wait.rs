@@ -16,7 +16,7 @@ pub fn until<T>(what: &str, within: Duration, mut ask: impl FnMut() -> Option<T>
             return answer;
         }
         assert!(Instant::now() < deadline, "not within {within:?}: {what}");
-        std::thread::sleep((2 * asked.elapsed()).clamp(POLL, PAUSE_MAX));
+        std::thread::sleep((5 * asked.elapsed()).clamp(POLL, PAUSE_MAX));
     }
 }
 
