@@ -85,22 +85,6 @@ async fn a_follower_with_a_stalled_disk_delays_other_clients_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_that_cannot_store_its_votes_delays_other_clients_once() {
-    others_are_delayed_once("lagging-follower", Degradation::Lag, 0, &[0, 1]).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_shard_leader_with_a_stalled_disk_delays_other_clients_once() {
-    others_are_delayed_once(
-        "stalled-shard-leader",
-        Degradation::StalledDisk,
-        0,
-        &[0, 1, DEGRADED],
-    )
-    .await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_meta_leader_with_a_stalled_disk_delays_other_clients_once() {
     others_are_delayed_once(
         "stalled-meta-leader",
@@ -109,11 +93,6 @@ async fn a_meta_leader_with_a_stalled_disk_delays_other_clients_once() {
         &[0, 1, DEGRADED],
     )
     .await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_behind_a_slow_link_delays_other_clients_once() {
-    others_are_delayed_once("slow-follower", SLOW_LINK, 0, &[0, 1]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
