@@ -11,6 +11,7 @@ pub mod fixture;
 #[cfg(any(test, feature = "fuzzing"))]
 #[doc(hidden)]
 pub mod fuzz;
+mod hkdf;
 mod jks;
 mod key_exchange;
 mod legacy;

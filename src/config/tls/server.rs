@@ -22,7 +22,7 @@ use tokio_rustls::rustls::{
 use webpki::{EndEntityCert, KeyUsage, VerifiedPath};
 
 use super::legacy::{self, LegacyVerifier, Usage};
-use super::{Material, Part, TlsError, key_exchange, suites};
+use super::{Material, Part, TlsError, hkdf, key_exchange, suites};
 use crate::settings::{ClientAuthentication, TlsSettings};
 
 /// Cached sessions for TLS 1.2 clients without ticket support. Each takes about 1 KB, or more with
@@ -371,6 +371,9 @@ pub(super) fn provider_for(
     let mut provider = key_exchange::provider();
     if !cipher_suites.is_empty() {
         provider.cipher_suites = cipher_suites.to_vec();
+    }
+    for suite in &mut provider.cipher_suites {
+        *suite = hkdf::with_kept_keys(*suite);
     }
     let versions = [(&TLS13, tls_1_3), (&TLS12, tls_1_2)]
         .into_iter()
