@@ -363,9 +363,9 @@ impl Machine for Shard {
         time::shift_events(&mut applied.events, self.clock.skew_ms().saturating_neg());
         time::shift_queue_events(&mut queue_events, || self.clock.skew_ms().saturating_neg());
         let mut unpublished = self.unpublished.lock();
-        unpublished.queue_events.append(&mut queue_events);
-        unpublished.applied.answers.append(&mut applied.answers);
-        unpublished.applied.events.append(&mut applied.events);
+        append(&mut unpublished.queue_events, queue_events);
+        append(&mut unpublished.applied.answers, applied.answers);
+        append(&mut unpublished.applied.events, applied.events);
         unpublished.index = index;
         unpublished.add_origins(proposal, self.node);
         let connects = |batch: &Batch| {
@@ -497,6 +497,15 @@ impl Machine for Shard {
         self.publish()?;
         turn.end(freed_bytes);
         Ok(())
+    }
+}
+
+/// Most entries are published alone, so their results need no copy.
+fn append<T>(all: &mut Vec<T>, mut new: Vec<T>) {
+    if all.is_empty() {
+        *all = new;
+    } else {
+        all.append(&mut new);
     }
 }
 

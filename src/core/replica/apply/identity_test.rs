@@ -197,6 +197,6 @@ fn the_encodings_never_change() {
         connected: 3,
         changed_ms: 4,
     };
-    assert_eq!(lifetime.prepend_to(vec![1, 9]), [6, 2, 3, 4, 1, 9]);
-    assert_eq!(Lifetime::default().prepend_to(vec![1, 9]), [1, 9]);
+    assert_eq!(lifetime.encoder().encode(&9_u8), [6, 2, 3, 4, 1, 9]);
+    assert_eq!(Lifetime::default().encoder().encode(&9_u8), [1, 9]);
 }

@@ -15,8 +15,8 @@ use super::queue::{Queue, QueueHead};
 use super::slot::QueueEntry;
 use crate::replica::footprint::EXCESS_BYTES;
 use crate::replica::records::{
-    DirtyRecords, QueueOwner, Record, RecordError, RecordKey, decode, encode, split_prefix,
-    with_prefix,
+    DirtyRecords, QueueOwner, Record, RecordEncoder, RecordError, RecordKey, decode, encode,
+    split_prefix,
 };
 use crate::signal::shortage::Shortage;
 
@@ -66,10 +66,8 @@ impl Excess {
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
-        match self.period {
-            Some(_) => with_prefix(&self.period, encode(self)),
-            None => encode(self),
-        }
+        let prefix = self.period.is_some().then_some(&self.period);
+        RecordEncoder::with_prefix(prefix).encode(self)
     }
 
     pub(crate) fn decode(key: &[u8], value: &[u8]) -> Result<Self, RecordError> {

@@ -10,7 +10,8 @@ use std::sync::Arc;
 use bincode::BorrowDecode;
 use bincode::de::read::{Reader, SliceReader};
 use bincode::de::{Decoder, DecoderImpl};
-use bincode::error::DecodeError;
+use bincode::enc::write::Writer;
+use bincode::error::{DecodeError, EncodeError};
 use bincode::serde::BorrowCompat;
 use bytes::Bytes;
 use bytestring::ByteString;
@@ -62,6 +63,8 @@ pub(crate) struct Reference {
 
 /// Initial buffer size, enough for most records.
 const RECORD_BYTES_USUAL: usize = 128;
+/// The same for sessions and lifecycle events, which have the facts of a connection.
+const SESSION_BYTES_USUAL: usize = 256;
 
 /// The decoding limit of the largest records.
 const RECORD_BYTES_MAX: usize = 1 << 29;
@@ -135,40 +138,68 @@ pub(crate) fn decode_with_reference<T: DeserializeOwned>(
     ))
 }
 
+/// Takes fewer instructions for each field than bincode's adapter for `io::Write`.
+struct Appender<'a>(&'a mut Vec<u8>);
+
+impl Writer for Appender<'_> {
+    #[inline]
+    fn write(&mut self, bytes: &[u8]) -> Result<(), EncodeError> {
+        self.0.extend_from_slice(bytes);
+        Ok(())
+    }
+}
+
 #[expect(
     clippy::expect_used,
     reason = "writing to memory cannot fail, and bincode can express all fields of records: tests write each kind"
 )]
 fn encode_after<T: Serialize>(mut bytes: Vec<u8>, value: &T) -> Vec<u8> {
-    bincode::serde::encode_into_std_write(value, &mut bytes, bincode::config::standard())
+    bincode::serde::encode_into_writer(value, Appender(&mut bytes), bincode::config::standard())
         .expect("record in bincode");
     bytes
 }
 
-fn encode_as<T: Serialize>(format: u8, value: &T) -> Vec<u8> {
-    let mut bytes = Vec::with_capacity(RECORD_BYTES_USUAL);
-    bytes.push(format);
-    encode_after(bytes, value)
+/// Encodes the value of a record in one buffer, after its prefix if it has one.
+pub(crate) struct RecordEncoder(Vec<u8>);
+
+impl RecordEncoder {
+    pub(crate) fn with_prefix<P: Serialize>(prefix: Option<&P>) -> Self {
+        let mut bytes = Vec::with_capacity(SESSION_BYTES_USUAL);
+        Self(match prefix {
+            Some(prefix) => {
+                bytes.push(FORMAT_PREFIXED);
+                encode_after(bytes, prefix)
+            }
+            None => bytes,
+        })
+    }
+
+    pub(crate) fn encode<T: Serialize>(mut self, value: &T) -> Vec<u8> {
+        self.0.push(FORMAT);
+        encode_after(self.0, value)
+    }
+
+    pub(crate) fn encode_versioned<V: Serialize, T: Serialize>(
+        mut self,
+        version: V,
+        value: &T,
+    ) -> Vec<u8> {
+        self.0.push(FORMAT_VERSIONED);
+        encode_after(self.0, &(version, value))
+    }
+}
+
+impl Default for RecordEncoder {
+    fn default() -> Self {
+        Self(Vec::with_capacity(RECORD_BYTES_USUAL))
+    }
 }
 
 pub(crate) fn encode<T: Serialize>(value: &T) -> Vec<u8> {
-    encode_as(FORMAT, value)
+    RecordEncoder::default().encode(value)
 }
 
-pub(crate) fn encode_versioned<V: Serialize, T: Serialize>(version: V, value: &T) -> Vec<u8> {
-    encode_as(FORMAT_VERSIONED, &(version, value))
-}
-
-/// Puts a prefix before the value of a record.
-pub(crate) fn with_prefix<P: Serialize>(prefix: &P, mut value: Vec<u8>) -> Vec<u8> {
-    let length = value.len();
-    value.push(FORMAT_PREFIXED);
-    let mut value = encode_after(value, prefix);
-    value.rotate_left(length);
-    value
-}
-
-/// The inverse of `with_prefix`. A value in an older format has the default prefix.
+/// Separates the prefix from a value. A value in an older format has the default prefix.
 pub(crate) fn split_prefix<'a, P: DeserializeOwned + Default>(
     key: &[u8],
     value: &'a [u8],

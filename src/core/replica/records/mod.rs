@@ -15,9 +15,8 @@ pub use new::{NewRecord, PayloadSpan};
 pub use stored::{ReadError, StoredRecords};
 
 pub(super) use codec::{
-    PART_HEAD_BYTES, Reference, damaged, decode, decode_inline, decode_part, decode_versioned,
-    decode_with_reference, encode, encode_part, encode_referring, encode_versioned, split_prefix,
-    with_prefix,
+    PART_HEAD_BYTES, RecordEncoder, Reference, damaged, decode, decode_inline, decode_part,
+    decode_versioned, decode_with_reference, encode, encode_part, encode_referring, split_prefix,
 };
 pub(super) use dirty::DirtyRecords;
 pub(super) use key::{AccessRecord, ChannelRecord, ConsumerRecord, CutOffRecord, RecordKey};

@@ -16,8 +16,8 @@ use crate::mqtt::SubscriptionFilter;
 use crate::replica::presence::Stamp;
 use crate::replica::queues::QueueHead;
 use crate::replica::records::{
-    DirtyRecords, RecordError, RecordKey, damaged, decode, decode_inline, decode_versioned, encode,
-    encode_versioned,
+    DirtyRecords, RecordEncoder, RecordError, RecordKey, damaged, decode, decode_inline,
+    decode_versioned,
 };
 
 /// The session's record is rewritten at each connect, so it holds the subscriptions only if they
@@ -115,10 +115,15 @@ impl Layout {
     }
 
     /// The value of the session's own record; `None` if it has none.
-    pub(crate) fn encode(self, session: &StoredSession, stamp: Stamp) -> Option<Vec<u8>> {
+    pub(crate) fn encode(
+        self,
+        encoder: RecordEncoder,
+        session: &StoredSession,
+        stamp: Stamp,
+    ) -> Option<Vec<u8>> {
         Some(match self.format? {
-            SessionFormat::Separate => encode(session),
-            SessionFormat::Inline => encode_versioned(
+            SessionFormat::Separate => encoder.encode(session),
+            SessionFormat::Inline => encoder.encode_versioned(
                 stamp,
                 &Inline {
                     session,

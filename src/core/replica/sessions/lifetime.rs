@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::replica::records::{RecordError, split_prefix, with_prefix};
+use crate::replica::records::{RecordEncoder, RecordError, split_prefix};
 
 /// A field is 0 if its event was before cluster version 9. The order of the fields is part of the
 /// data format.
@@ -17,16 +17,12 @@ pub(crate) struct Lifetime {
 }
 
 impl Lifetime {
-    /// Completes the value of the session's record.
-    pub(crate) fn prepend_to(self, value: Vec<u8>) -> Vec<u8> {
-        if self == Self::default() {
-            value
-        } else {
-            with_prefix(&self, value)
-        }
+    /// Begins the value of the session's record.
+    pub(crate) fn encoder(self) -> RecordEncoder {
+        RecordEncoder::with_prefix((self != Self::default()).then_some(&self))
     }
 
-    /// The inverse of `prepend_to`.
+    /// Separates the lifetime from the value of a session's record.
     pub(crate) fn split<'a>(key: &[u8], value: &'a [u8]) -> Result<(Self, &'a [u8]), RecordError> {
         split_prefix(key, value)
     }

@@ -65,8 +65,8 @@ pub(crate) struct Stored {
 impl Stored {
     /// The value of the session's own record; `None` if it has none.
     pub(crate) fn encode(&self) -> Option<Vec<u8>> {
-        let value = self.layout.encode(&self.session, self.stamp)?;
-        Some(self.lifetime.prepend_to(value))
+        self.layout
+            .encode(self.lifetime.encoder(), &self.session, self.stamp)
     }
 }
 

@@ -7,8 +7,8 @@ use crate::mqtt::Message;
 use crate::replica::outbox::{OutboxEvent, message_of_event_mut};
 use crate::replica::queues::{Excess, Queue, Slot};
 use crate::replica::records::{
-    ConsumerRecord, PayloadId, QueueOwner, Record, RecordKey, encode, encode_part,
-    encode_referring, encode_versioned, with_prefix,
+    ConsumerRecord, PayloadId, QueueOwner, Record, RecordEncoder, RecordKey, encode, encode_part,
+    encode_referring,
 };
 use crate::replica::sessions::{Layout, SessionFormat, Stored, StoredSession};
 
@@ -77,7 +77,7 @@ impl State {
             let lifetime = self.sessions.lifetime(&s.client).unwrap_or_default();
             (
                 RecordKey::Session(s.client.clone()).encode(),
-                lifetime.prepend_to(encode(s)),
+                lifetime.encoder().encode(s),
             )
         });
         let queue_heads = sessions().map(|s| {
@@ -206,7 +206,7 @@ impl State {
     pub(super) fn value(&self, key: &RecordKey) -> Option<Vec<u8>> {
         match key {
             RecordKey::Head => Some(match self.presence.stored_versions() {
-                Some(versions) => encode_versioned(versions, &self.head),
+                Some(versions) => RecordEncoder::default().encode_versioned(versions, &self.head),
                 None => encode(&self.head),
             }),
             RecordKey::Ended(version) => self.presence.value(*version),
@@ -296,11 +296,10 @@ impl State {
                 if let (OutboxEvent::Lifecycle(lifecycle), SessionFormat::Inline) =
                     (event, self.session_format)
                 {
-                    let value = encode_versioned(lifecycle.version(), lifecycle);
-                    return Some(match lifecycle.ended_on() {
-                        None => value,
-                        ended_on => with_prefix(&ended_on, value),
-                    });
+                    let ended_on = lifecycle.ended_on();
+                    let encoder =
+                        RecordEncoder::with_prefix(ended_on.is_some().then_some(&ended_on));
+                    return Some(encoder.encode_versioned(lifecycle.version(), lifecycle));
                 }
                 Some(event_value(event, self.reference_of(key)))
             }

@@ -10,6 +10,7 @@ use crate::replica::apply::scope::Scope;
 use crate::replica::command::{ConnectCommand, TakeOver};
 use crate::replica::due::DueKey;
 use crate::replica::event::{ConnectOutcome, Event, Outcome};
+use crate::replica::ids::ConnectionRef;
 use crate::replica::presence::Status;
 use crate::replica::queues::QueueHead;
 use crate::replica::sessions::{Ending, StoredSession, WillAction};
@@ -52,8 +53,11 @@ impl State {
             return Outcome::Occupied(present);
         }
         let lost = matches!(command.take_over, TakeOver::Lost(_));
-        self.take_over(scope, client, clean_start, lost);
-        let session_present = self.may_resume(scope, client, clean_start);
+        let is_known = session.is_some();
+        if let Some(connection) = present {
+            self.take_over(scope, client, connection, clean_start, lost);
+        }
+        let session_present = is_known && self.may_resume(scope, client, clean_start);
         let received_packet_ids = if session_present {
             self.resume(scope, client, command, window)
         } else {
@@ -112,14 +116,14 @@ impl State {
     /// Ends the session's current connection [MQTT-3.1.4-3], so its DISCONNECTED event precedes the
     /// new CONNECTED. A `lost` connection is reported as if its node had died. If that node is
     /// alive after all, it closes the connection.
-    fn take_over(&mut self, scope: &mut Scope, client: &ByteString, clean_start: bool, lost: bool) {
-        let Some(connection) = self
-            .sessions
-            .get(client)
-            .and_then(|session| session.connection)
-        else {
-            return;
-        };
+    fn take_over(
+        &mut self,
+        scope: &mut Scope,
+        client: &ByteString,
+        connection: ConnectionRef,
+        clean_start: bool,
+        lost: bool,
+    ) {
         let reason_code = ReasonCode::SessionTakenOver;
         scope.emit(Event::Close {
             client: client.clone(),
