@@ -178,7 +178,12 @@ impl From<TlsNames> for Names {
         } = *parts;
         if let Some(login) = login {
             let list = &mut names.subject_alternative_names;
-            let mut name = format!("{MOUNT_POINT}{mount_point}{SEPARATOR}{login}");
+            // Each log entry and record of a client with a Will has this, and `format!` would grow it.
+            let mut name =
+                String::with_capacity(MOUNT_POINT.len() + mount_point.len() + 1 + login.len());
+            name.extend([MOUNT_POINT, &*mount_point]);
+            name.push(SEPARATOR);
+            name.push_str(&login);
             name.extend(
                 list.as_ref()
                     .is_some_and(Vec::is_empty)

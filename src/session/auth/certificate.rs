@@ -1,6 +1,5 @@
 //! Authenticates a client as the user named in its verified TLS certificate.
 
-use std::fmt::Write;
 use std::sync::Arc;
 
 use aws_lc_rs::digest::{SHA256, digest};
@@ -15,15 +14,12 @@ use crate::mqtt::ReasonCode;
 /// The SHA-256 of a certificate in DER, as 64 lowercase hexadecimal digits.
 #[doc(hidden)]
 pub fn fingerprint(der: &[u8]) -> Arc<str> {
-    let digits =
-        digest(&SHA256, der)
-            .as_ref()
-            .iter()
-            .fold(String::with_capacity(64), |mut digits, byte| {
-                // Writing to a string cannot fail.
-                _ = write!(digits, "{byte:02x}");
-                digits
-            });
+    let mut digits = String::with_capacity(64);
+    for byte in digest(&SHA256, der).as_ref() {
+        for half in [byte >> 4, byte & 0xF] {
+            digits.push(char::from(b"0123456789abcdef"[usize::from(half)]));
+        }
+    }
     digits.into()
 }
 

@@ -10,7 +10,7 @@
 
 use std::sync::Arc;
 
-use aws_lc_rs::{digest, hmac, pbkdf2};
+use aws_lc_rs::{constant_time, digest, hmac, pbkdf2};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -262,10 +262,9 @@ fn last(
     })
 }
 
-/// Compares in constant time, using AWS-LC's HMAC verification.
+/// Compares two hashes. The time taken depends only on their lengths.
 pub(super) fn equal(a: &[u8], b: &[u8]) -> bool {
-    let key = hmac::Key::new(hmac::HMAC_SHA256, b"compare");
-    hmac::verify(&key, a, hmac::sign(&key, b).as_ref()).is_ok()
+    constant_time::verify_slices_are_equal(a, b).is_ok()
 }
 
 /// Decodes a `saslname`: `=2C` is a comma, `=3D` is an equals sign, and any other `=` is invalid.
