@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use crate::mqtt::Origin;
 use crate::raft::rounds::{JOIN_PAUSE, Rounds, WAIT_MAX};
 use crate::replica::{Batch, Command};
 
@@ -33,7 +34,7 @@ enum Wait {
     Nothing,
     /// It has commands of active clients, which a longer wait would slow down.
     Expected,
-    /// It has only messages of publishers that send now and then.
+    /// It has only lifecycle events, and messages of publishers that send now and then.
     Round,
 }
 
@@ -131,6 +132,7 @@ impl<'a> Pacer<'a> {
     pub fn arrived(&mut self, batch: &Batch, now: Instant) -> Pace {
         let mut active = 0;
         let mut has_messages = false;
+        let mut has_events = false;
         let mut has_others = false;
         for command in batch.commands.iter() {
             if let Some(publisher) = publisher(command) {
@@ -138,6 +140,8 @@ impl<'a> Pacer<'a> {
                 active += usize::from(self.is_active(HASHER.hash_one(publisher), now));
             } else if is_handshake(command) {
                 active += 1;
+            } else if queues_only_events(command) {
+                has_events = true;
             } else {
                 has_others |= !is_acknowledgement(command);
             }
@@ -145,7 +149,7 @@ impl<'a> Pacer<'a> {
         self.expected.remove(active);
         // Acknowledgements that can wait come with other commands. So a batch that has nothing else
         // is due.
-        let wait = if has_others || (active == 0 && !has_messages) {
+        let wait = if has_others || (active == 0 && !has_messages && !has_events) {
             Wait::Nothing
         } else if active > 0 {
             Wait::Expected
@@ -239,6 +243,17 @@ fn is_handshake(command: &Command) -> bool {
     command.connecting().is_some()
         || command.is_end()
         || matches!(command, Command::Subscribe { .. })
+}
+
+/// Whether the command only queues lifecycle events, for which no client waits.
+fn queues_only_events(command: &Command) -> bool {
+    let Command::Take(take) = command else {
+        return false;
+    };
+    let mut origins = take.enqueue.iter().map(|(message, _)| &message.origin);
+    !take.enqueue.is_empty()
+        && take.retain.is_empty()
+        && origins.all(|origin| matches!(origin, Origin::Broker))
 }
 
 fn is_acknowledgement(command: &Command) -> bool {

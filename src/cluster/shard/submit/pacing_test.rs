@@ -5,8 +5,10 @@ use std::sync::Arc;
 use futures_util::FutureExt;
 
 use super::*;
-use crate::replica::ConnectionRef;
+use crate::mqtt::Message;
+use crate::replica::command::TakeCommand;
 use crate::replica::large_payload::Cut;
+use crate::replica::{ConnectionRef, Position, ShardId};
 use crate::shard::submit::pending::pending_test;
 
 const CONNECTION: ConnectionRef = ConnectionRef {
@@ -36,6 +38,25 @@ fn acknowledgement() -> Command {
         connection: CONNECTION,
         steps: Vec::new(),
     }
+}
+
+/// Queues one message from an outbox.
+fn take(origin: Origin) -> Command {
+    let Command::Retain { message } = message(1) else {
+        panic!("a retained message")
+    };
+    let message = Arc::new(Message {
+        origin,
+        ..Message::clone(&message)
+    });
+    Command::Take(Box::new(TakeCommand {
+        source: ShardId(0),
+        from: Position::default(),
+        to: Position::default(),
+        enqueue: vec![(message, Vec::new())],
+        retain: Vec::new(),
+        republish: Vec::new(),
+    }))
 }
 
 struct Node {
@@ -151,6 +172,14 @@ fn occasional_messages_wait_for_the_budget_but_ten_milliseconds_at_most() {
     );
 }
 
+#[test]
+fn lifecycle_events_wait_for_the_budget() {
+    for (node, due) in [(Node::quiet(), 1), (Node::busy(), 10)] {
+        let mut leader = Leader::new(&node, 1);
+        assert_eq!(leader.receive(1, vec![take(Origin::Broker)]), due);
+    }
+}
+
 /// Publishers take turns to send to one shard, whose commits take 1 ms.
 #[test]
 fn one_busy_shard_uses_the_whole_budget() {
@@ -182,6 +211,7 @@ fn nothing_else_waits_for_the_budget() {
         message(2),
         handshake(),
         acknowledgement(),
+        take(Origin::Client("c".into())),
         Command::Expire { limit: 1 },
     ] {
         let node = Node::busy();
