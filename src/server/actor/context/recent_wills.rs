@@ -15,13 +15,14 @@ use super::ServerContext;
 use crate::mqtt::{Message, QoS, topic_filter};
 use crate::replica::{Position, ShardId, State};
 
-/// A Will is remembered at least this long, because a node that lags may not have delivered it yet.
+/// A Will is remembered this long, because a node that lags may not have delivered it yet.
 const REMEMBERED: Duration = Duration::from_secs(30);
-/// Above this size, the oldest Wills are forgotten early. It is enough for more Wills than the
-/// outboxes hold before reads pause.
-const BYTES_MAX: usize = 64 * 1024 * 1024;
-/// The memory of an entry, without its client id and topic.
-const ENTRY_BYTES: usize = 256;
+/// Above this size, even Wills that are still in an outbox are forgotten. It is enough for more
+/// Wills than the outboxes hold before reads pause.
+const BYTES_MAX: usize = 136 * 1024 * 1024;
+/// The memory of an entry in all three collections, with their unused capacity, but without the
+/// text of its client id and topic.
+const ENTRY_BYTES: usize = 560;
 /// A subscriber with more filters than this counts as one of every Will.
 const COMPARED_FILTERS_MAX: usize = 64;
 
@@ -144,11 +145,15 @@ impl RecentWills {
         }
     }
 
-    /// Forgets old Wills that have left their outbox. `trimmed` returns the last trimmed position
-    /// of each shard. It is called without the lock, because `record` can run under a shard's lock.
-    pub(crate) fn forget_old(&self, trimmed: impl FnOnce() -> Vec<Position>) {
+    /// Forgets the Wills that have left their outbox, if they are old or the list exceeds
+    /// `bytes_max`. `trimmed` returns the last trimmed position of each shard. It is called without
+    /// the lock, because `record` can run under a shard's lock.
+    pub(crate) fn forget_old(&self, bytes_max: usize, trimmed: impl FnOnce() -> Vec<Position>) {
         let is_old = |recorded: &Recorded| recorded.at.elapsed() >= REMEMBERED;
-        if !self.0.lock().history.front().is_some_and(is_old) {
+        let is_due = |entries: &Entries| {
+            entries.bytes > bytes_max || entries.history.front().is_some_and(is_old)
+        };
+        if !is_due(&self.0.lock()) {
             return;
         }
         let trimmed = trimmed();
@@ -158,11 +163,7 @@ impl RecentWills {
                 .is_some_and(|to| recorded.position <= *to)
         };
         let mut entries = self.0.lock();
-        while entries
-            .history
-            .front()
-            .is_some_and(|oldest| is_old(oldest) && is_trimmed(oldest))
-        {
+        while is_due(&entries) && entries.history.front().is_some_and(is_trimmed) {
             entries.forget_oldest();
         }
         if entries.history.is_empty() {
@@ -301,7 +302,7 @@ mod tests {
         let wills = RecentWills::default();
         record(&wills, 1, "a", "t");
         record(&wills, 2, "b", "t");
-        wills.forget_old(|| vec![at(2)]);
+        wills.forget_old(BYTES_MAX, || vec![at(2)]);
         assert_eq!(indexes(&wills, "a"), [1]);
         wills
             .0
@@ -309,26 +310,39 @@ mod tests {
             .history
             .iter_mut()
             .for_each(|recorded| recorded.at -= REMEMBERED);
-        wills.forget_old(|| vec![at(1)]);
+        wills.forget_old(BYTES_MAX, || vec![at(1)]);
         assert_eq!(
             (indexes(&wills, "a"), indexes(&wills, "b")),
             (vec![], vec![2])
         );
-        wills.forget_old(|| vec![at(2)]);
+        wills.forget_old(BYTES_MAX, || vec![at(2)]);
         assert_eq!(wills.0.lock().bytes, 0);
+    }
+
+    #[test]
+    fn above_its_share_the_list_forgets_only_wills_that_have_left_the_outbox() {
+        let wills = RecentWills::default();
+        for (index, client) in [(1, "a"), (2, "b"), (3, "c")] {
+            record(&wills, index, client, "t");
+        }
+        let kept = || ["a", "b", "c"].map(|client| indexes(&wills, client).len());
+        wills.forget_old(2 * ENTRY_BYTES, || vec![at(1)]);
+        assert_eq!(kept(), [0, 1, 1]);
+        wills.forget_old(2 * ENTRY_BYTES, || vec![at(3)]);
+        assert_eq!(kept(), [0, 0, 1]);
     }
 
     #[test]
     fn the_oldest_wills_are_forgotten_at_the_byte_limit() {
         let wills = RecentWills::default();
         let topic = "t".repeat(65_535);
-        for index in 1..=1_100 {
+        for index in 1..=2_200 {
             record(&wills, index, &index.to_string(), &topic);
         }
         assert!(wills.0.lock().bytes <= BYTES_MAX);
         assert_eq!(
-            (indexes(&wills, "1"), indexes(&wills, "1100")),
-            (vec![], vec![1_100])
+            (indexes(&wills, "1"), indexes(&wills, "2200")),
+            (vec![], vec![2_200])
         );
     }
 }

@@ -146,6 +146,11 @@ impl Resources {
         self.budget_share(32)
     }
 
+    /// The share of the list of recent Wills.
+    pub(crate) fn recent_wills_bytes(&self) -> usize {
+        self.budget_share(8)
+    }
+
     /// The share of the authorization service's cached answers.
     pub(super) fn answers_bytes(&self) -> usize {
         self.budget_share(24)

@@ -91,8 +91,14 @@ fn forget_old(node: &ServerContext) {
             .read(ShardId(shard), |state| state.outbox_bounds().1)
             .unwrap_or_default()
     };
+    // Hubs that are behind may not have passed on a Will that has left its outbox.
+    let bytes_max = if node.memory().hub_inboxes.is_exceeded() {
+        usize::MAX
+    } else {
+        node.resources().recent_wills_bytes()
+    };
     node.wills
-        .forget_old(|| (0..cluster.shards()).map(trimmed).collect());
+        .forget_old(bytes_max, || (0..cluster.shards()).map(trimmed).collect());
 }
 
 /// The conditions under which a client's earlier Wills have taken effect.
