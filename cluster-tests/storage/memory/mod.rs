@@ -12,3 +12,4 @@ mod downloads;
 mod mark;
 mod operator;
 mod waiting_publishers;
+mod will_bursts;

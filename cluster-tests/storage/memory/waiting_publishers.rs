@@ -13,7 +13,7 @@ use crate::harness::memory_limit::MIB;
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 
-fn limited_node() -> Option<Node> {
+pub(super) fn limited_node() -> Option<Node> {
     let mut node = Node::new(Config::default());
     if !node.limit_memory(256 * MIB) {
         return None;
@@ -23,7 +23,7 @@ fn limited_node() -> Option<Node> {
 }
 
 /// Connects `count` clients, 50 at a time. Each subscribes to `filter`, if there is one.
-async fn connect(
+pub(super) async fn connect(
     node: &Node,
     count: usize,
     options: &Options,

@@ -8,7 +8,7 @@ use std::sync::atomic::AtomicU64;
 
 use bytestring::ByteString;
 use smallvec::SmallVec;
-use tokio::sync::oneshot;
+use tokio::sync::{Semaphore, oneshot};
 
 use crate::mqtt::{Delivery, Message, QoS, ReasonCode, SubscriptionIds};
 use crate::queue::dispatch::MemberKey;
@@ -17,6 +17,7 @@ use crate::signal::ConnectionFacts;
 
 use super::byte_budget::ByteBudget;
 use super::inbox::{InboxPressure, Mailbox};
+use super::packed_targets::{PackedTargets, TargetPacker};
 
 /// A message to a client actor, from its hub or its queue.
 #[derive(Debug)]
@@ -77,15 +78,25 @@ pub type ClientMailbox = Mailbox<ClientItem>;
 
 /// Posts items to a hub, and tracks the pressure on its inbox.
 pub struct HubMailbox {
-    pub(crate) mailbox: Mailbox<HubItem>,
+    pub(crate) mailbox: Mailbox<HubInput>,
     pub(crate) pressure: Arc<InboxPressure>,
     pub(crate) bytes: Arc<ByteBudget>,
+    pub(crate) packer: TargetPacker,
+    /// Permits for the peers' requests for a reading that wait for this hub.
+    pub(crate) peer_probes: Arc<Semaphore>,
 }
 
 impl HubMailbox {
     pub fn post(&self, item: HubItem) {
         self.bytes.add(item.message_bytes());
-        self.pressure.post(&self.mailbox, item);
+        self.pressure.post(&self.mailbox, HubInput::Item(item));
+    }
+
+    /// Like posting `HubItem::Publish`.
+    pub(crate) fn post_packed(&self, message: Arc<Message>, targets: PackedTargets) {
+        let input = HubInput::Packed { message, targets };
+        self.bytes.add(input.message_bytes());
+        self.pressure.post(&self.mailbox, input);
     }
 
     /// Posts entries of a shared subscription for one connection, which gets them in one turn.
@@ -100,7 +111,9 @@ impl HubMailbox {
         });
         self.pressure.post_all(
             &self.mailbox,
-            items.inspect(|item| self.bytes.add(item.message_bytes())),
+            items
+                .inspect(|item| self.bytes.add(item.message_bytes()))
+                .map(HubInput::Item),
         );
     }
 
@@ -111,7 +124,7 @@ impl HubMailbox {
 }
 
 /// One local receiver of a fan-out.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct LocalTarget {
     pub connection: u64,
     pub qos: QoS,
@@ -121,6 +134,29 @@ pub struct LocalTarget {
 
 /// A message's receivers on one arbiter. Most messages have one.
 pub type LocalTargets = SmallVec<[LocalTarget; 1]>;
+
+/// An entry of a hub's inbox. `HubItem` is released, and cannot get further variants.
+#[doc(hidden)]
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum HubInput {
+    Item(HubItem),
+    /// Stands for a `HubItem::Publish`.
+    Packed {
+        message: Arc<Message>,
+        targets: PackedTargets,
+    },
+}
+
+impl HubInput {
+    /// See `HubItem::message_bytes`.
+    pub(crate) fn message_bytes(&self) -> usize {
+        match self {
+            Self::Item(item) => item.message_bytes(),
+            Self::Packed { message, targets } => message.size_bytes() + targets.size_bytes(),
+        }
+    }
+}
 
 /// A message to a hub.
 #[derive(Debug)]

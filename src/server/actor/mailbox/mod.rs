@@ -8,6 +8,7 @@ pub mod critical;
 pub mod inbox;
 pub(crate) mod member_backlog;
 pub mod messages;
+pub(crate) mod packed_targets;
 pub mod patterns;
 pub(crate) mod seq_set;
 pub(crate) mod shared_in_flight;

@@ -14,6 +14,7 @@ pub(crate) mod admission;
 pub(crate) mod backpressure;
 mod early_drops;
 pub(crate) mod forward;
+mod full_hub;
 mod memory;
 mod monitor;
 pub mod outbox_consumer;
@@ -296,7 +297,7 @@ fn deliver_local_if(
         plan.add_client(node, message, found);
     }
     let receivers = plan.local.iter().map(|(_, targets)| targets.len()).sum();
-    hand_to_hubs(node, message, &mut plan.local);
+    hand_to_hubs(node, message, &matches, &mut plan.local);
     receivers
 }
 
@@ -495,13 +496,23 @@ impl Plan {
     }
 }
 
-fn hand_to_hubs(node: &ServerContext, message: &Arc<Message>, local: &mut [(usize, LocalTargets)]) {
+fn hand_to_hubs(
+    node: &ServerContext,
+    message: &Arc<Message>,
+    matches: &Matches,
+    local: &mut [(usize, LocalTargets)],
+) {
     for (arbiter, targets) in local {
         if let Some(hub) = node.hubs().get(*arbiter) {
-            hub.post(HubItem::Publish {
-                message: Arc::clone(message),
-                targets: std::mem::take(targets),
-            });
+            let targets = std::mem::take(targets);
+            if targets.len() >= full_hub::TARGETS_MIN && hub.bytes.is_exceeded() {
+                full_hub::post(node, hub, message, matches, &targets);
+            } else {
+                hub.post(HubItem::Publish {
+                    message: Arc::clone(message),
+                    targets,
+                });
+            }
         } else if *arbiter == LIVE_ARBITER {
             node.deliver_live(message, None);
         }

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use futures_util::future::{join_all, try_join_all};
-use tokio::sync::oneshot;
+use tokio::sync::{Semaphore, oneshot};
 use tokio::time::{sleep, timeout};
 use troupemq_core::backpressure::{Plan, fraction};
 
@@ -450,11 +450,19 @@ impl Drop for Pending<'_> {
     }
 }
 
-/// Answers a peer's request for a reading.
+/// Answers a peer's request for a reading, unless too many wait for the hub. The peer then asks
+/// again.
 pub(crate) fn for_peer(node: &Arc<ServerContext>, peer: NodeId, ticket: u64, connection: u64) {
+    let permits = node
+        .hub_of(connection)
+        .map(|hub| Arc::clone(&hub.peer_probes));
+    let Ok(permit) = permits.map(Semaphore::try_acquire_owned).transpose() else {
+        return;
+    };
     let node = Arc::clone(node);
     tokio::spawn(async move {
         let reading = in_memory(&node, connection).await;
+        drop(permit);
         // If this is lost, the peer asks again.
         let _ = node
             .cluster()

@@ -192,7 +192,7 @@ impl<'a> Routing<'a> {
     }
 
     fn deliver_locally(&mut self) {
-        hand_to_hubs(self.node, &self.message, &mut self.plan.local);
+        hand_to_hubs(self.node, &self.message, self.matches, &mut self.plan.local);
         if !self.matches.any {
             self.node.signals.dead(&self.message, clock::wall_ms());
         }

@@ -9,17 +9,20 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use actix::fut::ActorFutureExt;
 use actix::{Actor, AsyncContext, Context, WrapFuture};
 use ahash::AHashMap;
 use bytestring::ByteString;
+use tokio::sync::Semaphore;
 
 use crate::actor::context::ServerContext;
 use crate::actor::mailbox::clock;
 use crate::actor::mailbox::critical::Critical;
 use crate::actor::mailbox::inbox::{Inbox, InboxHandler, Mailbox, watch_inbox};
 use crate::actor::mailbox::messages::{
-    ClientItem, ClientMailbox, Grant, HubItem, HubMailbox, LocalTargets,
+    ClientItem, ClientMailbox, Grant, HubInput, HubItem, HubMailbox, LocalTargets,
 };
+use crate::actor::mailbox::packed_targets::TargetPacker;
 use crate::actor::publish::{self, forward, retained_barrier};
 use crate::cluster::clock::aligned_deadline;
 use crate::cluster::random;
@@ -400,12 +403,22 @@ impl Local {
     }
 }
 
+/// The hub yields after this many deliveries of packed messages, so that the queue actors send them
+/// or apply their limits. The inboxes' budget bounds the other deliveries of a turn.
+const TURN_DELIVERIES_MAX: usize = 32 * 1024;
+/// The most requests of peers for a reading that wait for one hub.
+const PEER_PROBES_MAX: usize = 20_000;
+
 /// The hub actor.
 pub struct Hub {
     _critical: Critical,
     local: Rc<Local>,
-    inbox: Arc<Inbox<HubItem>>,
-    batch: Vec<HubItem>,
+    inbox: Arc<Inbox<HubInput>>,
+    batch: Vec<HubInput>,
+    /// The rest of a batch waits for a later turn, and the inbox waits behind it.
+    has_rest: bool,
+    /// The retained barriers that had finished when the hub last handled all its items.
+    passed_barriers: u64,
     ticks: u64,
     /// See `SocketExcess::sweeps`.
     sweeps: u32,
@@ -423,6 +436,8 @@ impl Hub {
             local,
             inbox: Arc::clone(&inbox),
             batch: Vec::new(),
+            has_rest: false,
+            passed_barriers: 0,
             ticks: 0,
             sweeps: 0,
         }
@@ -431,11 +446,51 @@ impl Hub {
             mailbox: Mailbox::new(inbox),
             pressure,
             bytes,
+            packer: TargetPacker::default(),
+            peer_probes: Arc::new(Semaphore::new(PEER_PROBES_MAX)),
         }
     }
 
+    /// Handles as many of the inputs as one turn allows.
+    fn handle_some(&self, inputs: &mut impl Iterator<Item = HubInput>) {
+        let bytes = &self.local.node.memory().hub_inboxes;
+        let mut inputs = inputs
+            .inspect(|input| bytes.remove(input.message_bytes()))
+            .peekable();
+        let mut deliveries = 0;
+        while let Some(input) = inputs.next() {
+            match input {
+                HubInput::Item(item) => self.handle_item(item, &mut inputs),
+                HubInput::Packed { message, targets } => {
+                    let targets = targets.unpack();
+                    deliveries += targets.len();
+                    self.publish(&message, targets);
+                    // Nothing has been peeked here, so no input is lost.
+                    if deliveries >= TURN_DELIVERIES_MAX {
+                        return;
+                    }
+                }
+            }
+        }
+    }
+
+    /// Handles the rest of a batch in later turns, and then the inbox.
+    fn continue_later(&mut self, mut rest: std::vec::IntoIter<HubInput>, ctx: &mut Context<Self>) {
+        self.has_rest = true;
+        let pause = tokio::task::yield_now().into_actor(self);
+        ctx.spawn(pause.map(move |(), hub, ctx| {
+            hub.handle_some(&mut rest);
+            if rest.as_slice().is_empty() {
+                hub.has_rest = false;
+                hub.on_mail(ctx);
+            } else {
+                hub.continue_later(rest, ctx);
+            }
+        }));
+    }
+
     /// Handles an item, and removes from `rest` those that are handled with it.
-    fn handle_item(&self, item: HubItem, rest: &mut Peekable<impl Iterator<Item = HubItem>>) {
+    fn handle_item(&self, item: HubItem, rest: &mut Peekable<impl Iterator<Item = HubInput>>) {
         match item {
             HubItem::Publish { message, targets } => self.publish(&message, targets),
             HubItem::Barrier { connection, seen } => self
@@ -455,9 +510,9 @@ impl Hub {
                 let Some(mailbox) = self.local.mailbox(connection) else {
                     return;
                 };
-                let same = |item: &HubItem| matches!(item, HubItem::Dispatch { connection: next, .. } if *next == connection);
+                let same = |input: &HubInput| matches!(input, HubInput::Item(HubItem::Dispatch { connection: next, .. }) if *next == connection);
                 let following = iter::from_fn(|| match rest.next_if(same)? {
-                    HubItem::Dispatch { delivery, .. } => Some(delivery),
+                    HubInput::Item(HubItem::Dispatch { delivery, .. }) => Some(delivery),
                     _ => None,
                 });
                 mailbox.post_all(
@@ -618,7 +673,10 @@ impl Hub {
         if !self.inbox.is_empty() {
             self.on_mail(ctx);
         }
-        self.local.compare_sent_values(finished);
+        if !self.has_rest {
+            self.passed_barriers = finished;
+        }
+        self.local.compare_sent_values(self.passed_barriers);
         if node.retained_changes.barriers.lock().begin() {
             let barrier = async move {
                 retained_barrier::wait(&node).await;
@@ -656,28 +714,29 @@ impl Hub {
 const QUEUE_TICKS: u64 = 5;
 
 impl InboxHandler for Hub {
-    type Item = HubItem;
+    type Item = HubInput;
 
-    fn inbox(&self) -> &Arc<Inbox<HubItem>> {
+    fn inbox(&self) -> &Arc<Inbox<HubInput>> {
         &self.inbox
     }
 
-    fn on_mail(&mut self, _: &mut Self::Context) {
+    fn on_mail(&mut self, ctx: &mut Self::Context) {
+        if self.has_rest {
+            return;
+        }
         let mut batch = std::mem::take(&mut self.batch);
         self.local
             .node
             .limits
             .hub_pressure
             .take(&self.inbox, &mut batch);
-        let bytes = &self.local.node.memory().hub_inboxes;
-        let mut items = batch
-            .drain(..)
-            .inspect(|item| bytes.remove(item.message_bytes()))
-            .peekable();
-        while let Some(item) = items.next() {
-            self.handle_item(item, &mut items);
+        let mut inputs = batch.drain(..);
+        self.handle_some(&mut inputs);
+        if inputs.as_slice().is_empty() {
+            drop(inputs);
+        } else {
+            self.continue_later(inputs.collect::<Vec<_>>().into_iter(), ctx);
         }
-        drop(items);
         self.batch = batch;
     }
 }

@@ -1,0 +1,58 @@
+//! Posts a fan-out to a hub while the hubs' inboxes are over their budget.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::{connection_of, delivery};
+use crate::actor::context::ServerContext;
+use crate::actor::mailbox::clock;
+use crate::actor::mailbox::messages::{HubMailbox, LocalTarget};
+use crate::mqtt::{Message, QoS, SubscriptionIds};
+use crate::routing::Matches;
+use crate::signal::shortage::Shortage;
+use crate::signal::{DropReason, Receiver};
+
+/// A shorter list of receivers is no larger than its message.
+pub(super) const TARGETS_MIN: usize = 4;
+
+/// Posts the message with packed receivers. If there is no room for those either, it is dropped as
+/// by their in-memory queues.
+#[cold]
+pub(super) fn post(
+    node: &ServerContext,
+    hub: &HubMailbox,
+    message: &Arc<Message>,
+    matches: &Matches,
+    targets: &[LocalTarget],
+) {
+    let bytes_max = node.resources().hub_inboxes_bytes() / node.hubs().len().max(1);
+    match hub.packer.pack(targets, bytes_max) {
+        Some(packed) => hub.post_packed(Arc::clone(message), packed),
+        None => report_dropped(node, message, matches, targets),
+    }
+}
+
+fn report_dropped(
+    node: &ServerContext,
+    message: &Arc<Message>,
+    matches: &Matches,
+    targets: &[LocalTarget],
+) {
+    let qos_of: BTreeMap<u64, QoS> = targets.iter().map(|it| (it.connection, it.qos)).collect();
+    let marked = Shortage::QueueMemory.mark(message);
+    let now_ms = clock::wall_ms();
+    for found in &matches.clients {
+        let local = connection_of(found.route.state()).filter(|it| node.is_local(it.key()));
+        let Some(&qos) = local.and_then(|it| qos_of.get(&it.connection)) else {
+            continue;
+        };
+        let (message, reason) = if qos == QoS::AtMostOnce {
+            (message, DropReason::Qos0MemoryExceeded)
+        } else {
+            (&marked, DropReason::ClientMessageQueueFull)
+        };
+        let lost = delivery(message, qos, false, SubscriptionIds::new());
+        let receiver = Receiver::Client(found.route.client.clone());
+        node.signals.dropped(&lost, receiver, reason, now_ms);
+    }
+}
