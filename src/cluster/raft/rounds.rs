@@ -18,12 +18,12 @@ use tokio::time::Instant;
 use troupemq_core::token_bucket::TokenBucket;
 
 /// The budget of all groups together. An entry costs three nodes as much CPU as dozens of commands.
-const ENTRIES_PER_SECOND: f64 = 300.0;
+const ENTRIES_PER_SECOND: f64 = 350.0;
 const BURST_ENTRIES: f64 = 30.0;
 /// The longest wait of a command for others, and so the longest time from one round to the next.
 pub const WAIT_MAX: Duration = Duration::from_millis(10);
-/// Waiting clients can start rounds far more often. A shard without such clients joins none for
-/// this long after its last entry.
+/// Waiting clients can start rounds far more often than the budget allows. A shard without such
+/// clients joins none of those for this long after its last entry.
 pub const JOIN_PAUSE: Duration = Duration::from_millis(5);
 /// A round is open for this part of the time since the previous one, up to the limit.
 const OPEN_FRACTION: u32 = 3;
@@ -48,6 +48,8 @@ struct State {
 struct Round {
     started: Instant,
     open_until: Instant,
+    /// It was started when the budget allowed it.
+    is_due: bool,
     /// The groups that have joined, and whether their entries are appended.
     groups: BTreeMap<u16, bool>,
     /// The entries that were appended while this round was open, and likewise in the previous one.
@@ -75,6 +77,11 @@ impl Default for Budget {
 }
 
 impl Budget {
+    /// See `Rounds::next_start`.
+    fn next_start(&self, now: Instant) -> Option<Instant> {
+        self.repaid.filter(|repaid| now < *repaid + WAIT_MAX)
+    }
+
     /// Entries that do not wait can exceed the budget for good, so the debt is limited.
     fn charge(&mut self, now: Instant) {
         let debt = self.bucket.reserve(now - self.origin, WAIT_MAX);
@@ -95,8 +102,10 @@ impl Rounds {
     /// Makes the group's next append part of the current round, or of a new one.
     pub fn join(&self, group: u16, now: Instant) {
         let mut state = self.state.lock();
+        let is_due = state.budget.next_start(now).is_some_and(|at| at <= now);
+        // The entry of a distant leader comes late, and starts no round before the next is due.
         if let Some(round) = &mut state.round
-            && now < round.started + WAIT_MAX
+            && (now < round.open_until || (!is_due && now < round.started + WAIT_MAX))
             && !round.groups.contains_key(&group)
         {
             round.groups.insert(group, false);
@@ -115,6 +124,7 @@ impl Rounds {
         state.round = Some(Round {
             started: now,
             open_until: now + OPEN_MAX.min(pause / OPEN_FRACTION),
+            is_due,
             groups: BTreeMap::from([(group, false)]),
             entries: 0,
             previous_entries,
@@ -150,11 +160,16 @@ impl Rounds {
         self.state.lock().round.as_ref().is_some_and(is_open)
     }
 
+    /// Whether the current round was started when the budget allowed it.
+    pub fn was_due(&self) -> bool {
+        let state = self.state.lock();
+        state.round.as_ref().is_some_and(|round| round.is_due)
+    }
+
     /// When the budget allows the next round, which may have just passed. `None` while the cluster
     /// stays within its budget.
     pub fn next_start(&self, now: Instant) -> Option<Instant> {
-        let repaid = self.state.lock().budget.repaid;
-        repaid.filter(|repaid| now < *repaid + WAIT_MAX)
+        self.state.lock().budget.next_start(now)
     }
 }
 
@@ -236,7 +251,7 @@ mod tests {
 
     #[test]
     fn the_time_between_rounds_grows_with_their_entries_up_to_the_longest_wait() {
-        for (groups, per_second) in [(1, 300), (2, 150), (3, 100), (16, 100)] {
+        for (groups, per_second) in [(1, 350), (2, 175), (5, 100), (16, 100)] {
             let rounds = Rounds::default();
             let mut now = Instant::now();
             let [_burst, steady] = [(); 2].map(|()| {

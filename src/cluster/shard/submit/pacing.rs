@@ -205,8 +205,9 @@ impl<'a> Pacer<'a> {
     }
 
     fn joins_open_round(&self, waiting: Pace, now: Instant) -> bool {
-        let is_early =
-            waiting.wait == Wait::Round && self.proposed.is_some_and(|at| now < at + JOIN_PAUSE);
+        let is_early = waiting.wait == Wait::Round
+            && self.proposed.is_some_and(|at| now < at + JOIN_PAUSE)
+            && !self.rounds.was_due();
         !is_early && self.is_for_round(waiting, now) && self.rounds.is_open_for(self.group, now)
     }
 

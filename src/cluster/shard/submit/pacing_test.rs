@@ -183,7 +183,7 @@ fn lifecycle_events_wait_for_the_budget() {
 /// Publishers take turns to send to one shard, whose commits take 1 ms.
 #[test]
 fn one_busy_shard_uses_the_whole_budget() {
-    for (apart_ms, entries_expected, wait_ms_max) in [(5, 2_000, 0), (2, 3_000, 3), (1, 3_000, 3)] {
+    for (apart_ms, entries_expected, wait_ms_max) in [(5, 2_000, 0), (2, 3_500, 3), (1, 3_500, 3)] {
         let node = Node::quiet();
         let mut leader = Leader::new(&node, 1);
         let mut entries = 0_u64;
@@ -279,6 +279,22 @@ fn waiting_messages_join_the_round_of_another_shard_unless_they_just_had_one() {
     assert_eq!(leader.receive(9, vec![message(3)]), 17);
     node.rounds.join(2, leader.at(10));
     assert_eq!(leader.due(10), 17);
+}
+
+#[test]
+fn waiting_messages_join_every_round_that_the_budget_allows() {
+    let node = Node::busy();
+    let mut leader = Leader::new(&node, 1);
+    leader.receive(9, vec![message(1)]);
+    leader.commit(10, 11);
+    leader.receive(11, vec![message(2)]);
+    leader.commit(11, 12);
+    assert_eq!(leader.receive(12, vec![message(3)]), 14);
+    // The other shard had no entry in the last round, and its timer is the first.
+    node.rounds.join(2, leader.at(15));
+    node.rounds.appended(2, 7, leader.at(15));
+    assert!(node.rounds.next_start(leader.at(15)) > Some(leader.at(15)));
+    assert_eq!(leader.due(15), 15);
 }
 
 #[test]
