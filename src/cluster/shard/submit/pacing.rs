@@ -143,12 +143,12 @@ impl<'a> Pacer<'a> {
             } else if queues_only_events(command) {
                 has_events = true;
             } else {
-                has_others |= !is_acknowledgement(command);
+                has_others |= !is_acknowledgement(command) && !command.is_retained_claim();
             }
         }
         self.expected.remove(active);
-        // Acknowledgements that can wait come with other commands. So a batch that has nothing else
-        // is due.
+        // Acknowledgements and claims that can wait come with other commands. So a batch that has
+        // nothing else is due.
         let wait = if has_others || (active == 0 && !has_messages && !has_events) {
             Wait::Nothing
         } else if active > 0 {

@@ -8,7 +8,7 @@ use super::*;
 use crate::mqtt::Message;
 use crate::replica::command::TakeCommand;
 use crate::replica::large_payload::Cut;
-use crate::replica::{ConnectionRef, Position, ShardId};
+use crate::replica::{ConnectionRef, Extension, Position, ShardId};
 use crate::shard::submit::pending::pending_test;
 
 const CONNECTION: ConnectionRef = ConnectionRef {
@@ -38,6 +38,11 @@ fn acknowledgement() -> Command {
         connection: CONNECTION,
         steps: Vec::new(),
     }
+}
+
+fn claim() -> Command {
+    let client = "c".into();
+    Extension::ClaimRetained { client, version: 1 }.into()
 }
 
 /// Queues one message from an outbox.
@@ -162,6 +167,7 @@ fn occasional_messages_wait_for_the_budget_but_ten_milliseconds_at_most() {
     let mut leader = Leader::new(&node, 1);
     assert_eq!(leader.receive(1, vec![message(1), message(2)]), 10);
     assert_eq!(leader.receive(8, vec![acknowledgement(), message(3)]), 10);
+    assert_eq!(leader.receive(8, vec![claim(), message(4)]), 10);
     node.exceed_budget(9);
     assert_eq!(leader.due(9), 11);
     leader.commit(11, 12);
@@ -211,6 +217,7 @@ fn nothing_else_waits_for_the_budget() {
         message(2),
         handshake(),
         acknowledgement(),
+        claim(),
         take(Origin::Client("c".into())),
         Command::Expire { limit: 1 },
     ] {

@@ -258,6 +258,15 @@ impl Command {
         }
         None
     }
+
+    /// Whether this is an `Extension::ClaimRetained`.
+    #[doc(hidden)]
+    pub fn is_retained_claim(&self) -> bool {
+        let Self::Channel(carrier) = self else {
+            return false;
+        };
+        matches!(carrier.extension(), Some(Extension::ClaimRetained { .. }))
+    }
 }
 
 // A large body of an envelope is missing from its submission until the command is applied (see
