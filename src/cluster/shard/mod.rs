@@ -21,7 +21,7 @@ use crate::env::clock::monotonic_ms;
 use crate::hooks::Hooks;
 use crate::raft::Payload;
 use crate::raft::state_machine::Machine;
-use crate::replica::event::{Applied, QueueEvent};
+use crate::replica::event::{Applied, Event, QueueEvent};
 use crate::replica::footprint::Footprint;
 use crate::replica::{
     Batch, Command, ConnectionRef, Incarnation, NodeId, Position, Proposal, ShardId, State,
@@ -52,6 +52,9 @@ static NEARLY_FULL: RateLimited = RateLimited::new(Duration::from_secs(10));
 /// records. A write packs those of one queue into one record, so with many queues, frequent writes
 /// leave more records to write, read and delete.
 const ENTRIES_PER_RECORD: usize = 8;
+/// After this many connects and disconnects, passing messages no longer postpone a write. The records
+/// of a storm do not go away, and a write of all of them would stop the shard for long.
+const CONNECTION_CHANGES_MAX: usize = 256;
 /// Client reads pause while an outbox holds this many times the shard's resident bytes, and at
 /// least `OUTBOX_BYTES_MIN`.
 const OUTBOX_PER_RESIDENT: usize = 4;
@@ -79,6 +82,8 @@ pub struct Shard {
     connect_index: AtomicU64,
     /// When a published message was last applied for a queue, in monotonic ms. 0 means never.
     pub(crate) message_ms: AtomicU64,
+    /// The connects and disconnects since the last write.
+    connection_changes: AtomicUsize,
     hooks: Arc<dyn Hooks>,
     visibility: Arc<Visibility>,
     disk: Disk,
@@ -149,6 +154,7 @@ impl Shard {
             taken: watch::Sender::new(vec![Position::default(); visibility.applied.len()]),
             connect_index: AtomicU64::new(0),
             message_ms: AtomicU64::new(0),
+            connection_changes: AtomicUsize::new(0),
             state: RwLock::new(state),
             submitter: Arc::new(Submitter::new(id, node, incarnation)),
             clock,
@@ -359,6 +365,11 @@ impl Machine for Shard {
         if self.disk.store.refers_to_log() {
             self.disk.applied.lock().push(index, proposal);
         }
+        let is_change =
+            |event: &&Event| matches!(event, Event::Connected { .. } | Event::Disconnected { .. });
+        let changes = applied.events.iter().filter(is_change).count();
+        self.connection_changes
+            .fetch_add(changes, Ordering::Relaxed);
         self.clock.follow(proposal.at_ms);
         time::shift_events(&mut applied.events, self.clock.skew_ms().saturating_neg());
         time::shift_queue_events(&mut queue_events, || self.clock.skew_ms().saturating_neg());
@@ -395,6 +406,7 @@ impl Machine for Shard {
     }
 
     fn written(&self) {
+        self.connection_changes.store(0, Ordering::Relaxed);
         let mut state = self.state.write();
         state.written();
         self.copy_byte_counts(&state);
@@ -406,9 +418,10 @@ impl Machine for Shard {
         let entries = state
             .unwritten_entries()
             .min(ENTRIES_PER_RECORD * UNWRITTEN_RECORDS_MAX);
+        let is_storm = self.connection_changes.load(Ordering::Relaxed) >= CONNECTION_CHANGES_MAX;
         Unwritten {
             records: all.records - entries + entries / ENTRIES_PER_RECORD,
-            ..all
+            passed: if is_storm { 0 } else { all.passed },
         }
     }
 

@@ -8,8 +8,7 @@ use crate::mqtt::{GroupId, Message, Origin, QoS, SubscriptionIds};
 use crate::protocol::peer_message::PeerMessage;
 use crate::raft::state_machine::StateMachine;
 use crate::raft::type_config::{LogId, TypeConfig};
-use crate::replica::command::{Batch, ConnectCommand, TakeOver};
-use crate::replica::event::Event;
+use crate::replica::command::{Batch, ConnectCommand, QueueStep, TakeOver};
 use crate::replica::meta::MetaCommand;
 use crate::replica::{ConnectionRef, Target};
 use crate::storage::StateStore;
@@ -327,6 +326,32 @@ async fn changes_are_written_together_when_there_are_many_of_them() {
 }
 
 #[tokio::test]
+async fn passing_messages_do_not_postpone_the_write_of_a_connect_storm() {
+    let mut rig = Rig::new().await;
+    let on = |connection| ConnectionRef {
+        node: 1,
+        incarnation: 1,
+        connection,
+    };
+    rig.apply(connect(on(0))).await.unwrap();
+    rig.queue("t").await.unwrap();
+    let acknowledge = Command::Acknowledge {
+        client: "c".into(),
+        connection: on(0),
+        steps: vec![(1, QueueStep::Completed)],
+    };
+    rig.apply(acknowledge).await.unwrap();
+    for number in 1..CONNECTION_CHANGES_MAX as u64 {
+        assert_eq!(rig.shard.unwritten().passed, 1);
+        let command = connect_as(&format!("c{number}"), on(number));
+        rig.apply(command).await.unwrap();
+    }
+    assert_eq!(rig.shard.unwritten().passed, 0);
+    rig.machine.applied().write().unwrap();
+    assert_eq!(rig.shard.unwritten().passed, 1);
+}
+
+#[tokio::test]
 async fn eight_new_queue_entries_count_as_one_record_towards_a_write() {
     let mut rig = Rig::new().await;
     let enqueue = || {
@@ -407,7 +432,7 @@ async fn a_message_that_comes_and_goes_is_never_written() {
     rig.machine.applied().write().unwrap();
     for seq in 1..=PASSING_MAX {
         rig.queue("passing").await.unwrap();
-        let steps = vec![(seq, crate::replica::command::QueueStep::Completed)];
+        let steps = vec![(seq, QueueStep::Completed)];
         rig.apply(Command::Acknowledge {
             client: "c".into(),
             connection,
