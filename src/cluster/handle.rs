@@ -429,13 +429,12 @@ impl Cluster {
         self.inner.node.unconsumed.load(Ordering::Relaxed)
     }
 
-    /// Whether a message that was published on any node has been stored for a queue in this time.
+    /// Whether a shard has recently queued a message that was published on any node.
     #[doc(hidden)]
-    pub fn has_stored_message_within(&self, time: Duration) -> bool {
-        self.local_shards().iter().any(|shard| {
-            let at_ms = shard.message_ms.load(Ordering::Relaxed);
-            at_ms > 0 && Duration::from_millis(monotonic_ms().saturating_sub(at_ms)) < time
-        })
+    pub fn has_recent_message(&self) -> bool {
+        self.local_shards()
+            .iter()
+            .any(|shard| shard.has_recent_message())
     }
 
     /// How often a lagging peer was excluded from acknowledgement waits.

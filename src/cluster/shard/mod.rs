@@ -55,6 +55,7 @@ const ENTRIES_PER_RECORD: usize = 8;
 /// After this many connects and disconnects, passing messages no longer postpone a write. The records
 /// of a storm do not go away, and a write of all of them would stop the shard for long.
 const CONNECTION_CHANGES_MAX: usize = 256;
+const RECENT_MESSAGE_MS: u64 = 5_000;
 /// Client reads pause while an outbox holds this many times the shard's resident bytes, and at
 /// least `OUTBOX_BYTES_MIN`.
 const OUTBOX_PER_RESIDENT: usize = 4;
@@ -81,7 +82,7 @@ pub struct Shard {
     /// See [`Self::last_connect_index`]. 0 stands for `None`.
     connect_index: AtomicU64,
     /// When a published message was last applied for a queue, in monotonic ms. 0 means never.
-    pub(crate) message_ms: AtomicU64,
+    message_ms: AtomicU64,
     /// The connects and disconnects since the last write.
     connection_changes: AtomicUsize,
     hooks: Arc<dyn Hooks>,
@@ -211,6 +212,12 @@ impl Shard {
     pub fn in_shard_time(&self, mut command: Command) -> Command {
         command.shift_messages(|| self.clock.skew_ms());
         command
+    }
+
+    /// Whether a message that was published on any node has been queued within the last 5 s.
+    pub(crate) fn has_recent_message(&self) -> bool {
+        let at_ms = self.message_ms.load(Ordering::Relaxed);
+        at_ms > 0 && monotonic_ms() < at_ms + RECENT_MESSAGE_MS
     }
 
     /// See `State::stored_bytes`.

@@ -34,8 +34,10 @@ impl LostScan {
         self.is_done
     }
 
-    /// The clients of the next step, in order. There may be none although the pass is not done.
-    pub fn next_clients(&mut self, state: &State) -> Vec<ByteString> {
+    /// At most `wanted` clients for the next step, in order. There may be none although the pass is
+    /// not done.
+    pub fn next_clients(&mut self, state: &State, wanted: usize) -> Vec<ByteString> {
+        let clients_max = wanted.clamp(1, CLIENTS_MAX);
         let table = &state.sessions.table;
         let is_lost = |at: ConnectionRef| (at.node, at.incarnation) == self.of;
         let mut clients = Vec::new();
@@ -47,7 +49,7 @@ impl LostScan {
                 bytes += session.client.len() as u64 + session.will_bytes();
                 clients.push(session.client.clone());
             }
-            if visited == VISITED_MAX || clients.len() == CLIENTS_MAX || bytes >= BYTES_MAX {
+            if visited == VISITED_MAX || clients.len() == clients_max || bytes >= BYTES_MAX {
                 last = Some(slot);
                 break;
             }

@@ -14,8 +14,6 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 
-/// The window applies for this long after the cluster has stored a message.
-pub(crate) const MESSAGES_WITHIN: Duration = Duration::from_secs(5);
 /// With a smaller window, entries hold so few connects that a storm takes longer.
 const SIZE_MIN: usize = 16;
 /// A connect is late after this time, and after `LATE_RATIO` times that of the fastest. So a slow

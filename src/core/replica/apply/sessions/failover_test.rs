@@ -91,14 +91,14 @@ fn the_steps_that_end_lost_connections_have_the_events_of_one_command() {
     let mut scan = LostScan::new(1, 1);
     let (mut steps, mut events) = (Vec::new(), Vec::new());
     while !scan.is_done() {
-        let clients = scan.next_clients(&bench.state);
+        let clients = scan.next_clients(&bench.state, 16 << (2 * steps.len()));
         steps.push(clients.len());
         // A second leader may submit the same step.
         for _ in 0..2 {
             events.extend(outbox_of(&bench.run(end_lost(clients.clone()).into()).1));
         }
     }
-    assert_eq!(steps, [256, 256, 88]);
+    assert_eq!(steps, [16, 64, 256, 256, 8]);
     assert_eq!(events, expected);
     assert_eq!(counts(&bench), [(600, 0, 600)]);
     assert_eq!(bench.state.incarnations(), [(2, 1)]);
@@ -114,7 +114,7 @@ fn a_step_spares_a_client_that_has_returned_and_leaves_the_rest_to_a_later_pass(
     bench.run(end_lost(vec!["back".into(), "first".into()]).into());
     let reloaded = bench.reloaded();
     assert_eq!(reloaded.incarnations(), [(1, 1), (1, 2)]);
-    assert_eq!(LostScan::new(1, 1).next_clients(&reloaded), ["second"]);
+    assert_eq!(LostScan::new(1, 1).next_clients(&reloaded, 16), ["second"]);
 }
 
 #[test]

@@ -11,7 +11,6 @@ use crate::actor::client::{Client, reauthorize};
 use crate::actor::findings::RefusalCause;
 use crate::actor::mailbox::clock;
 use crate::actor::mailbox::messages::{Grant, Identity};
-use crate::actor::worker::connect_window::MESSAGES_WITHIN;
 use crate::auth::Refusal;
 use crate::cluster::Cluster;
 use crate::mqtt::ReasonCode;
@@ -65,7 +64,7 @@ impl Client {
             .local
             .node()
             .cluster()
-            .is_some_and(|cluster| cluster.has_stored_message_within(MESSAGES_WITHIN));
+            .is_some_and(Cluster::has_recent_message);
         let pending = self.local.connect_window.begin(has_messages);
         let outcome = self.submit_connect(command, identity.clone(), self.stored_window(window));
         self.identity = Some(identity);
