@@ -6,6 +6,8 @@ use std::sync::Arc;
 use std::{fs, thread};
 
 use parking_lot::{Mutex, MutexGuard};
+use rustix::io::Errno;
+use rustix::process::{Pid, getpriority_process, setpriority_process};
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::environment::keeps_directories;
@@ -71,6 +73,19 @@ impl Drop for Process {
 /// `pid` must be that of a [`Process`] that has not been ended.
 pub fn send_signal(pid: u32, name: &str) -> Result<(), Failure> {
     output(Command::new("kill").args([format!("-{name}"), pid.to_string()])).map(drop)
+}
+
+/// Raises the niceness of each thread of a [`Process`]. Its later threads inherit that.
+pub fn lower_priority(pid: u32, by: i32) -> Result<(), Failure> {
+    for entry in fs::read_dir(format!("/proc/{pid}/task"))? {
+        let id = entry?.file_name().to_string_lossy().parse()?;
+        let task = Some(Pid::from_raw(id).ok_or("a thread has the id 0")?);
+        match getpriority_process(task).and_then(|own| setpriority_process(task, own + by)) {
+            Ok(()) | Err(Errno::SRCH) => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Ok(())
 }
 
 /// Runs a short command, and returns its standard output.

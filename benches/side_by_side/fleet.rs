@@ -30,6 +30,9 @@ const COUNTS: [(Figure, &str); 7] = [
     (figure::NOT_BACK, "not_back"),
 ];
 const BEFORE_FAILURE: Duration = Duration::from_secs(3);
+/// Real devices do not wait for the nodes' CPU. With equal priority, the generators would slow the
+/// storm down, and their own wait would count as latency.
+const LARGE_NICENESS: i32 = 12;
 
 /// How the first node fails. It serves the backend and a third of the devices, and does not return.
 #[derive(Clone, Copy)]
@@ -84,6 +87,9 @@ pub fn play(stage: &Stage<'_>, failure: Option<NodeFailure>) -> Result<Round, Fa
 pub fn play_large(stage: &mut Stage<'_>) -> Result<Round, Failure> {
     let settings = stage.settings;
     stage.version = ProtocolVersion::V5;
+    for pid in stage.pids() {
+        process::lower_priority(pid, LARGE_NICENESS)?;
+    }
     let half = settings.large_devices / 2;
     let mut commands = Vec::new();
     for devices in [0..half, half..settings.large_devices] {
