@@ -15,11 +15,11 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
-use troupemq_core::token_bucket::TokenBucket;
 
-/// The budget of all groups together. An entry costs three nodes as much CPU as dozens of commands.
-const ENTRIES_PER_SECOND: f64 = 350.0;
-const BURST_ENTRIES: f64 = 30.0;
+/// The time that an entry takes from the budget of all groups, which so allows 350 a second. An
+/// entry costs three nodes as much CPU as dozens of commands.
+const ENTRY_COST: Duration = Duration::from_nanos(1_000_000_000 / 350);
+const BURST: Duration = ENTRY_COST.saturating_mul(30);
 /// The longest wait of a command for others, and so the longest time from one round to the next.
 pub const WAIT_MAX: Duration = Duration::from_millis(10);
 /// Waiting clients can start rounds far more often than the budget allows. A shard without such
@@ -60,8 +60,9 @@ struct Round {
 }
 
 struct Budget {
-    origin: Instant,
-    bucket: TokenBucket,
+    /// When the budget will be whole again.
+    full_at: Instant,
+    entry_cost: Duration,
     /// When the last entry that exceeded the budget is paid for.
     repaid: Option<Instant>,
 }
@@ -69,8 +70,8 @@ struct Budget {
 impl Default for Budget {
     fn default() -> Self {
         Self {
-            origin: Instant::now(),
-            bucket: TokenBucket::new(ENTRIES_PER_SECOND, BURST_ENTRIES),
+            full_at: Instant::now(),
+            entry_cost: ENTRY_COST,
             repaid: None,
         }
     }
@@ -84,9 +85,13 @@ impl Budget {
 
     /// Entries that do not wait can exceed the budget for good, so the debt is limited.
     fn charge(&mut self, now: Instant) {
-        let debt = self.bucket.reserve(now - self.origin, WAIT_MAX);
-        if debt != Some(Duration::ZERO) {
-            self.repaid = Some(now + debt.unwrap_or(WAIT_MAX));
+        let full_at = self.full_at.max(now) + self.entry_cost;
+        let debt = (full_at - now).saturating_sub(BURST);
+        if debt <= WAIT_MAX {
+            self.full_at = full_at;
+        }
+        if !debt.is_zero() {
+            self.repaid = Some(now + debt.min(WAIT_MAX));
         }
     }
 }
@@ -147,6 +152,12 @@ impl Rounds {
         let left = round.open_until.checked_duration_since(now)?;
         round.entries += 1;
         (round.entries < round.awaited).then_some(left)
+    }
+
+    /// Makes an entry cost three quarters of a slow commit. One shard never exceeds such a budget.
+    /// Several do, and then share their flushes in place of waiting for each other's.
+    pub fn committed(&self, took: Duration) {
+        self.state.lock().budget.entry_cost = (took.min(WAIT_MAX) * 3 / 4).max(ENTRY_COST);
     }
 
     /// Whether this is the group's newest entry that was part of a round.
@@ -246,6 +257,20 @@ mod tests {
             now += ms(4);
             rounds.appended(group, 7, now);
             assert_eq!(rounds.next_start(now), None);
+        }
+    }
+
+    #[test]
+    fn several_shards_that_wait_for_a_slow_disk_exceed_the_budget_and_one_does_not() {
+        for (groups, exceeds) in [(1, false), (2, true), (3, true)] {
+            let rounds = Rounds::default();
+            let mut now = Instant::now();
+            for _ in 0..100 {
+                now += ms(9);
+                round(&rounds, groups, now);
+                rounds.committed(ms(9));
+            }
+            assert_eq!(rounds.next_start(now).is_some(), exceeds, "{groups}");
         }
     }
 

@@ -223,6 +223,7 @@ impl<'a> Pacer<'a> {
     /// short for a busy node, or slow down a fast one.
     pub fn committed(&mut self, entry: Pace, took: Duration, now: Instant) {
         self.commit = took;
+        self.rounds.committed(took);
         if entry.active > 0 {
             self.expected
                 .add(entry.active, now + (took * 2).min(WAIT_MAX), now);
