@@ -60,12 +60,14 @@ impl Client {
         if checks_owner {
             command.restrict_to_owner();
         }
-        let has_messages = self
-            .local
-            .node()
-            .cluster()
-            .is_some_and(Cluster::has_recent_message);
-        let pending = self.local.connect_window.begin(has_messages);
+        let node = self.local.node();
+        let has_messages = node.cluster().is_some_and(Cluster::has_recent_message);
+        // The wait for a flush says nothing about the logs, and must not keep other clients out.
+        let pending = if has_messages && takeover::needs_flush(node, identity.client()) {
+            None
+        } else {
+            self.local.connect_window.begin(has_messages)
+        };
         let outcome = self.submit_connect(command, identity.clone(), self.stored_window(window));
         self.identity = Some(identity);
         self.defer(outcome, move |outcome, client, ctx| {

@@ -261,6 +261,14 @@ async fn ended(
     }
 }
 
+/// Whether the client's connect would first wait for a flush of its old connection.
+pub(super) fn needs_flush(node: &ServerContext, client: &ByteString) -> bool {
+    let Some((old, cluster)) = present(node, client).zip(node.cluster()) else {
+        return false;
+    };
+    node.is_local(old.key()) || cluster.is_connected_to(old.node)
+}
+
 fn is_present(node: &ServerContext, client: &ByteString, connection: ConnectionRef) -> bool {
     present(node, client).is_some_and(|present| present == connection)
 }
