@@ -27,7 +27,7 @@ fn with_low_space_twice(strategy: &'static str) -> World {
     let mut world = World::with_plan(1, plan, &Options::default());
     world.start_nodes();
     world.start_clients(10_000);
-    for (before_ms, spare_bytes, for_ms) in [(9_000, MIB, 1_500), (17_000, 0, 4_000)] {
+    for (before_ms, spare_bytes, for_ms) in [(9_000, MIB, 1_500), (22_000, 0, 4_000)] {
         pass(&mut world, before_ms);
         world.take_space(1, spare_bytes);
         pass(&mut world, for_ms);
