@@ -52,7 +52,7 @@ static NEARLY_FULL: RateLimited = RateLimited::new(Duration::from_secs(10));
 /// records. A write packs those of one queue into one record, so with many queues, frequent writes
 /// leave more records to write, read and delete.
 const ENTRIES_PER_RECORD: usize = 8;
-/// After this many connects and disconnects, passing messages no longer postpone a write. The records
+/// After this many connects and disconnects, passing messages do not postpone a write. The records
 /// of a storm do not go away, and a write of all of them would stop the shard for long.
 const CONNECTION_CHANGES_MAX: usize = 256;
 const RECENT_MESSAGE_MS: u64 = 5_000;

@@ -69,7 +69,7 @@ pub enum ChannelError {
     #[error("the cluster cannot store more messages: {0}")]
     StorageFull(&'static str),
 
-    /// No longer occurs.
+    /// Never returned. It is part of the released API.
     #[error(
         "stores, queues and channel management need all nodes of the cluster to be upgraded to this release"
     )]
@@ -93,7 +93,7 @@ pub enum ErrorKind {
     Invalid,
     NotFound,
     LimitReached,
-    /// No longer occurs.
+    /// Never returned. It is part of the released API.
     NotUpgraded,
     /// The same request may succeed in a moment.
     Unavailable,

@@ -33,7 +33,7 @@ type Handler = Arc<dyn Fn(NodeId, Bytes) -> BoxFuture<'static, Response> + Send 
 pub enum CallError {
     #[error("the node is not reachable")]
     Unreachable,
-    /// No longer occurs.
+    /// Never returned. It is part of the released API.
     #[error("the node runs an older release; upgrade all nodes")]
     OldRelease,
     #[error("the node did not respond in time")]
