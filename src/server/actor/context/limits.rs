@@ -7,6 +7,7 @@ use std::sync::Arc;
 use tokio::sync::Semaphore;
 
 use super::memory::Memory;
+use super::recent_wills::RecentWills;
 use super::resources::Resources;
 use super::{NodeSettings, ServerContext};
 use crate::actor::flow::broadcasts::Broadcasts;
@@ -69,6 +70,7 @@ impl ServerContext {
     #[must_use]
     pub fn with_resources(mut self, resources: Resources) -> Self {
         self.signals.limit_bytes(resources.signals_bytes());
+        self.wills = RecentWills::new(&resources);
         self.limits = NodeLimits::new(&self.settings, resources, &self.metrics);
         self
     }

@@ -218,7 +218,7 @@ impl ServerContext {
             unconsumed_retained: UnconsumedRetained::default(),
             retained_changes: RetainedChanges::default(),
             detours: RetainOrder::default(),
-            wills: RecentWills::default(),
+            wills: RecentWills::new(&resources),
             held_connects: HeldConnects::default(),
             tenant_connects: TenantConnects::default(),
             topic_access: TopicAccess::default(),

@@ -12,13 +12,13 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::ServerContext;
+use super::resources::Resources;
 use crate::mqtt::{Message, QoS, topic_filter};
 use crate::replica::{Position, ShardId, State};
 
 /// A Will is remembered this long, because a node that lags may not have delivered it yet.
 const REMEMBERED: Duration = Duration::from_secs(30);
-/// Above this size, even Wills that are still in an outbox are forgotten. It is enough for more
-/// Wills than the outboxes hold before reads pause.
+/// Enough for more Wills than the outboxes hold before reads pause.
 const BYTES_MAX: usize = 136 * 1024 * 1024;
 /// The memory of an entry in all three collections, with their unused capacity, but without the
 /// text of its client id and topic.
@@ -41,8 +41,11 @@ pub(crate) struct RecentWill {
     published_at_ms: u64,
 }
 
-#[derive(Default)]
-pub(crate) struct RecentWills(Mutex<Entries>);
+pub(crate) struct RecentWills {
+    entries: Mutex<Entries>,
+    /// Above this size, even Wills that are still in an outbox are forgotten.
+    bytes_max: usize,
+}
 
 #[derive(Default)]
 struct Entries {
@@ -63,6 +66,13 @@ struct Recorded {
 }
 
 impl RecentWills {
+    pub(super) fn new(resources: &Resources) -> Self {
+        Self {
+            entries: Mutex::default(),
+            bytes_max: resources.budget_share(4).min(BYTES_MAX),
+        }
+    }
+
     /// Remembers a Will that is in the outbox of `shard`.
     pub(crate) fn record(&self, shard: ShardId, position: Position, will: &Message) {
         let Some(client) = will.publisher() else {
@@ -79,7 +89,7 @@ impl RecentWills {
             is_everywhere: false,
             published_at_ms,
         };
-        let mut entries = self.0.lock();
+        let mut entries = self.entries.lock();
         entries.bytes += size_bytes(&key);
         entries.published.insert((published_at_ms, key.0.clone()));
         entries.history.push_back(Recorded {
@@ -95,14 +105,14 @@ impl RecentWills {
         known.is_everywhere = false;
         (known.position, known.published_at_ms) =
             (known.position, known.published_at_ms).max((position, published_at_ms));
-        while entries.bytes > BYTES_MAX {
+        while entries.bytes > self.bytes_max {
             entries.forget_oldest();
         }
     }
 
     /// The recent Wills of a client.
     pub(crate) fn of(&self, client: &ByteString) -> Vec<RecentWill> {
-        let entries = self.0.lock();
+        let entries = self.entries.lock();
         let from_client = entries.wills.range((client.clone(), ByteString::new())..);
         from_client
             .take_while(|((of, _), _)| of == client)
@@ -118,7 +128,7 @@ impl RecentWills {
         else {
             return false;
         };
-        self.0
+        self.entries
             .lock()
             .wills
             .get(&key)
@@ -128,7 +138,7 @@ impl RecentWills {
     /// Whether the message is a recent Will, even one that has taken effect or has a later one.
     pub(crate) fn was_published(&self, message: &Message) -> bool {
         message.publisher().is_some_and(|client| {
-            self.0
+            self.entries
                 .lock()
                 .published
                 .contains(&(message.received_at_ms, client.clone()))
@@ -137,7 +147,7 @@ impl RecentWills {
 
     /// Marks Wills that have taken effect everywhere, unless a later one has replaced them.
     pub(crate) fn mark_everywhere(&self, client: &ByteString, wills: &[RecentWill]) {
-        let mut entries = self.0.lock();
+        let mut entries = self.entries.lock();
         for will in wills {
             if let Some(known) = entries.wills.get_mut(&(client.clone(), will.topic.clone())) {
                 known.is_everywhere |= known.position == will.position;
@@ -153,7 +163,7 @@ impl RecentWills {
         let is_due = |entries: &Entries| {
             entries.bytes > bytes_max || entries.history.front().is_some_and(is_old)
         };
-        if !is_due(&self.0.lock()) {
+        if !is_due(&self.entries.lock()) {
             return;
         }
         let trimmed = trimmed();
@@ -162,7 +172,7 @@ impl RecentWills {
                 .get(usize::from(recorded.shard.0))
                 .is_some_and(|to| recorded.position <= *to)
         };
-        let mut entries = self.0.lock();
+        let mut entries = self.entries.lock();
         while is_due(&entries) && entries.history.front().is_some_and(is_trimmed) {
             entries.forget_oldest();
         }
@@ -237,7 +247,13 @@ fn size_bytes((client, topic): &Key) -> usize {
 mod tests {
     use super::*;
     use crate::actor::fixture::message;
+    use crate::config::ResourceSettings;
     use crate::mqtt::Origin;
+
+    fn for_node(memory_mib: u64) -> RecentWills {
+        let settings = ResourceSettings::default();
+        RecentWills::new(&Resources::for_memory_limit(&settings, memory_mib << 20))
+    }
 
     fn at(index: u64) -> Position {
         Position { index, ordinal: 1 }
@@ -262,7 +278,7 @@ mod tests {
 
     #[test]
     fn a_client_has_the_latest_will_of_each_topic() {
-        let wills = RecentWills::default();
+        let wills = for_node(1_024);
         for (index, client, topic) in [(1, "a", "t"), (2, "a", "u"), (3, "ab", "t")] {
             record(&wills, index, client, topic);
         }
@@ -283,7 +299,7 @@ mod tests {
 
     #[test]
     fn a_will_is_distinguished_from_the_other_messages_of_its_client() {
-        let wills = RecentWills::default();
+        let wills = for_node(1_024);
         let at_ms = |received_at_ms| Message {
             received_at_ms,
             origin: Origin::Client("a".into()),
@@ -299,13 +315,13 @@ mod tests {
 
     #[test]
     fn a_will_is_forgotten_once_it_is_old_and_has_left_the_outbox() {
-        let wills = RecentWills::default();
+        let wills = for_node(1_024);
         record(&wills, 1, "a", "t");
         record(&wills, 2, "b", "t");
         wills.forget_old(BYTES_MAX, || vec![at(2)]);
         assert_eq!(indexes(&wills, "a"), [1]);
         wills
-            .0
+            .entries
             .lock()
             .history
             .iter_mut()
@@ -316,12 +332,12 @@ mod tests {
             (vec![], vec![2])
         );
         wills.forget_old(BYTES_MAX, || vec![at(2)]);
-        assert_eq!(wills.0.lock().bytes, 0);
+        assert_eq!(wills.entries.lock().bytes, 0);
     }
 
     #[test]
     fn above_its_share_the_list_forgets_only_wills_that_have_left_the_outbox() {
-        let wills = RecentWills::default();
+        let wills = for_node(1_024);
         for (index, client) in [(1, "a"), (2, "b"), (3, "c")] {
             record(&wills, index, client, "t");
         }
@@ -333,16 +349,18 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_wills_are_forgotten_at_the_byte_limit() {
-        let wills = RecentWills::default();
+    fn the_oldest_wills_are_forgotten_at_a_limit_that_fits_the_node() {
         let topic = "t".repeat(65_535);
-        for index in 1..=2_200 {
-            record(&wills, index, &index.to_string(), &topic);
+        for (memory_mib, list_mib) in [(128, 24), (1_024, 136)] {
+            let wills = for_node(memory_mib);
+            for index in 1..=2_200 {
+                record(&wills, index, &index.to_string(), &topic);
+            }
+            assert_eq!(wills.entries.lock().bytes.div_ceil(1 << 20), list_mib);
+            assert_eq!(
+                (indexes(&wills, "1"), indexes(&wills, "2200")),
+                (vec![], vec![2_200])
+            );
         }
-        assert!(wills.0.lock().bytes <= BYTES_MAX);
-        assert_eq!(
-            (indexes(&wills, "1"), indexes(&wills, "2200")),
-            (vec![], vec![2_200])
-        );
     }
 }
