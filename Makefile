@@ -130,7 +130,7 @@ CHECKED = $(if $(filter root troupemq,$(CRATE)),-p troupemq,-p troupemq-$(CRATE)
 
 test-build: export RUSTC_WRAPPER ?= $(SCRIPTS)/rustc
 test-build: build-tools
-	$(CARGO) build --workspace --bins --examples --tests
+	$(CARGO) build --profile test --workspace --bins --examples --tests
 
 check: build-tools ## Build CRATE=server alone, and run its unit tests
 	@if $(HAS_NEXTEST); then \
@@ -299,10 +299,11 @@ lint: lint-quick lint-production ## Check the format and the licences, and run t
 lint-production: build-tools
 	$(CARGO) clippy --workspace --lib --bins -- -D warnings
 
+# With the profile of the tests, clippy reuses their C libraries and macros.
 lint-quick: $(LINT)/.done licences test-release test-setup
 	$(CARGO) fmt --all --check
 	rustfmt --edition 2024 --check fuzz/fuzz_targets/*.rs
-	$(CARGO) clippy --workspace --all-targets --all-features -- -D warnings
+	$(CARGO) clippy --profile test --workspace --all-targets --all-features -- -D warnings
 	.ci/lint/scripts.sh
 
 .PHONY: licences
@@ -333,7 +334,7 @@ alert-rules: ## Generate the Kubernetes alert rules from config/monitoring/alert
 
 .PHONY: reference
 reference: ## Generate the configuration and command reference in docs/
-	$(CARGO) run --quiet -- config reference | python3 docs/split_reference.py
+	$(CARGO) run --profile test --quiet -- config reference | python3 docs/split_reference.py
 
 # An mdbook on the PATH is used as it is. The build fails on a broken link, and on a page that docs/SUMMARY.md lacks.
 .PHONY: docs

@@ -48,7 +48,7 @@ pub fn program() -> PathBuf {
         .map_or_else(|| repository().join("target/debug/troupemq"), PathBuf::from);
     assert!(
         path.exists(),
-        "no program at {}: build it with `cargo build -p troupemq`, or name it in TROUPEMQ_BIN",
+        "no program at {}: build it with `make test-build`, or name it in TROUPEMQ_BIN",
         path.display()
     );
     path

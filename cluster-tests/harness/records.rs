@@ -33,7 +33,7 @@ fn read(node: &Node, form: &str) -> Vec<Records> {
         .arg(node.data())
         .args([name, &SHARDS.to_string(), form])
         .output()
-        .expect("print_records runs; build it with `cargo build --workspace --examples`");
+        .expect("print_records runs; build it with `make test-build`");
     assert!(
         output.status.success(),
         "{}",
