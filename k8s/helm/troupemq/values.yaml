@@ -170,7 +170,7 @@ authentication:
   existingSecret: ""
   # -- Whether the generated user exists: true, false or auto. With `auto`, it exists unless you set
   # anonymous, existingSecret or clientCertificate. With builtIn, `auto` keeps the user of a release
-  # that has one, and generates none otherwise. That needs cluster access, so set true under Argo CD.
+  # that has one, and generates none otherwise. That needs cluster access, which Argo CD lacks.
   generatedUser: auto
   # -- Name of the generated user, who can publish, subscribe and read all add-on topics.
   user: operator
@@ -418,7 +418,7 @@ restApi:
 
 # Scheduled backups; see docs/backup.md. A pod writes them to its data volume.
 backups:
-  # -- Takes one backup of the cluster in each period. Downloading or restoring one needs restApi.
+  # -- Takes one backup of the cluster in each period.
   enabled: false
   # -- The length of a period.
   intervalSeconds: 86400
