@@ -22,7 +22,7 @@ pub fn description(settings: &Settings) -> String {
     format!(
         "QoS 1, {} bytes per message and persistent subscribers, with MQTT 3.1.1 unless a scenario names MQTT 5. Fan-in and \
          group: {} publishers with one message in flight each. These and the single publisher are measured for {} s, and the \
-         fixed rates for {} s. Backlog: {} messages. Offline queues: {} sessions with {} messages each. TLS: {} clients with \
+         fixed rate for {} s. Backlog: {} messages. Offline queues: {} sessions with {} messages each. TLS: {} clients with \
          clean sessions and {} concurrent handshakes. Slow flushes take {} ms longer.",
         settings.payload_bytes,
         show(settings.fan as f64),

@@ -118,9 +118,6 @@ static SCENES: &[Scene] = &[
     default("fill-160", "Offline queues, 160 in flight", |stage| {
         offline(stage, fill_160(stage.settings))
     }),
-    default("rate-1000", "1,000 messages a second", |stage| {
-        ordinary::play(stage, 1_000)
-    }),
     Scene {
         tls: Some(Tls::LargeFleet),
         ..default(
