@@ -24,6 +24,7 @@ pub enum Combine {
 }
 
 pub const CPU_CONNECT: Figure = lower("CPU per connect", "µs");
+pub const CPU_ARRIVAL: Figure = lower("CPU per arriving device", "µs");
 pub const CPU_BUSIEST: Figure = lower("CPU per connect, busiest node", "µs");
 pub const CPU_MESSAGE: Figure = lower("CPU per message", "µs");
 pub const CPU_STORE: Figure = lower("CPU per stored message", "µs");

@@ -80,7 +80,7 @@ pub fn play(stage: &Stage<'_>, failure: Option<NodeFailure>) -> Result<Round, Fa
         .arg(format!("--rate={}", settings.fleet_rate))
         .arg(format!("--duration={}", settings.fleet_s))
         .arg(format!("--threads={}", settings.load_threads));
-    measure(stage, vec![command], failure)
+    measure(vec![command], &mut Meter::new(stage, failure)?)
 }
 
 /// Two generators share the devices, because one process often may not open enough files.
@@ -101,7 +101,12 @@ pub fn play_large(stage: &mut Stage<'_>) -> Result<Round, Failure> {
             .args(["--command-rate=10", "--dashboards=2", "--keep-alive=60"]);
         commands.push(command);
     }
-    measure(stage, commands, Some(CRASH))
+    let mut meter = Meter::new(stage, Some(CRASH))?;
+    let mut round = measure(commands, &mut meter)?;
+    let arrivals_us = (meter.cpu_when_connected - meter.cpu_at_start).as_secs_f64() * 1e6;
+    let arrival_us = arrivals_us / settings.large_devices as f64;
+    round.values.push((figure::CPU_ARRIVAL, arrival_us));
+    Ok(round)
 }
 
 /// Readings must go on until all devices are back, which takes longer than in the other fleets.
@@ -134,18 +139,9 @@ fn fleet_command(
     Ok(command)
 }
 
-fn measure(
-    stage: &Stage<'_>,
-    commands: Vec<Command>,
-    failure: Option<NodeFailure>,
-) -> Result<Round, Failure> {
-    let mut meter = Meter {
-        pids: stage.pids(),
-        failure,
-        begin: None,
-        values: Vec::new(),
-    };
-    let outcome = generator::run_together(commands, &mut meter)?;
+fn measure(commands: Vec<Command>, meter: &mut Meter) -> Result<Round, Failure> {
+    let failure = meter.failure;
+    let outcome = generator::run_together(commands, meter)?;
     let faults = outcome.faults.join("; ");
     if outcome.figure("readings").is_none() {
         return Err(format!("the fleet did not finish: {faults}").into());
@@ -153,7 +149,7 @@ fn measure(
     if failure.is_some() && value(&outcome, "connections_lost") == 0.0 {
         return Err(format!("no client failed over: {faults}").into());
     }
-    let values = [figures(&outcome), meter.values].concat();
+    let values = [figures(&outcome), meter.values.clone()].concat();
     let mut round = Round::checked(outcome, values);
     round.counts_with_faults = true;
     if failure.is_some() {
@@ -186,6 +182,9 @@ fn figures(outcome: &Outcome) -> Vec<(Figure, f64)> {
 struct Meter {
     pids: Vec<u32>,
     failure: Option<NodeFailure>,
+    cpu_at_start: Duration,
+    /// Every device has subscribed and published its birth by then.
+    cpu_when_connected: Duration,
     begin: Option<Usage>,
     values: Vec<(Figure, f64)>,
 }
@@ -198,8 +197,22 @@ struct Usage {
 }
 
 impl Meter {
+    fn new(stage: &Stage<'_>, failure: Option<NodeFailure>) -> Result<Self, Failure> {
+        let pids = stage.pids();
+        let cpu = cpu_time(&pids)?;
+        Ok(Self {
+            pids,
+            failure,
+            cpu_at_start: cpu,
+            cpu_when_connected: cpu,
+            begin: None,
+            values: Vec::new(),
+        })
+    }
+
     fn read(&mut self, mark: Mark) -> Result<(), Failure> {
         if mark == Mark::Begin {
+            self.cpu_when_connected = cpu_time(&self.pids)?;
             if let Some(failure) = self.failure {
                 thread::sleep(BEFORE_FAILURE);
                 process::send_signal(self.pids.remove(0), failure.signal)?;
@@ -229,14 +242,18 @@ impl Meter {
     }
 
     fn usage(&self) -> Result<Usage, Failure> {
-        let pids = || self.pids.iter().copied();
+        let pids = self.pids.iter().copied();
         Ok(Usage {
-            cpu: pids().map(proc::cpu_time).sum::<Result<_, _>>()?,
-            written_bytes: pids().map(proc::written_bytes).sum::<Result<_, _>>()?,
+            cpu: cpu_time(&self.pids)?,
+            written_bytes: pids.map(proc::written_bytes).sum::<Result<_, _>>()?,
             disk_writes: proc::device_writes(&bench_directory()?),
             at: Instant::now(),
         })
     }
+}
+
+fn cpu_time(pids: &[u32]) -> Result<Duration, Failure> {
+    pids.iter().copied().map(proc::cpu_time).sum()
 }
 
 impl Observer for Meter {
