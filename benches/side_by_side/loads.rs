@@ -17,6 +17,7 @@ use crate::Failure;
 /// Missing messages count as lost after this long without progress.
 pub const DRAIN: Duration = Duration::from_secs(10);
 const ONE_PAIR: Shape = Shape::Pairs { pairs: 1 };
+const SERIAL_PAIRS: u32 = 16;
 
 pub fn storm(stage: &mut Stage<'_>) -> Result<Round, Failure> {
     connects(stage, stage.settings.clients, stage.settings.handshakes)
@@ -71,16 +72,40 @@ pub fn serial_connects(stage: &mut Stage<'_>) -> Result<Round, Failure> {
 /// One publisher sends the next message when its subscriber has received the last.
 pub fn serial_messages(stage: &mut Stage<'_>, session_expiry_s: u32) -> Result<Round, Failure> {
     stage.load_threads = 1;
-    let plan = flow(stage.settings, ONE_PAIR, AtLeastOnce);
-    messages(
-        stage,
-        FlowPlan {
-            in_flight: 1,
-            until_received: true,
-            session_expiry_s,
-            ..plan
-        },
-    )
+    messages(stage, serial(stage.settings, session_expiry_s))
+}
+
+/// The mean of [`serial_messages`] over several pairs in turn. The kernel decides whether the
+/// clients of a pair get the same thread of the broker, which saves a third of the CPU time.
+pub fn serial_pairs(stage: &mut Stage<'_>, session_expiry_s: u32) -> Result<Round, Failure> {
+    stage.load_threads = 1;
+    let mut mean = Round::default();
+    for _ in 0..SERIAL_PAIRS {
+        stage.discard_samples();
+        let mut plan = serial(stage.settings, session_expiry_s);
+        plan.warm_up /= SERIAL_PAIRS;
+        plan.duration /= SERIAL_PAIRS;
+        let round = messages(stage, plan)?;
+        if !round.faults.is_empty() {
+            return Ok(round);
+        }
+        let mut values = round.values;
+        for (index, (_, value)) in values.iter_mut().enumerate() {
+            let earlier = mean.values.get(index).map_or(0.0, |(_, sum)| *sum);
+            *value = earlier + *value / f64::from(SERIAL_PAIRS);
+        }
+        mean = Round { values, ..round };
+    }
+    Ok(mean)
+}
+
+fn serial(settings: &Settings, session_expiry_s: u32) -> FlowPlan {
+    FlowPlan {
+        in_flight: 1,
+        until_received: true,
+        session_expiry_s,
+        ..flow(settings, ONE_PAIR, AtLeastOnce)
+    }
 }
 
 pub fn messages(stage: &mut Stage<'_>, plan: FlowPlan) -> Result<Round, Failure> {

@@ -9,7 +9,7 @@ use super::devices::SESSION_S;
 use super::figure::{self, Round};
 use super::loads::{
     fan_in, fan_out, fill, fill_160, messages, offline, paced, pairs, persistent, retained,
-    serial_connects, serial_messages, shared, storm,
+    serial_connects, serial_messages, serial_pairs, shared, storm,
 };
 use super::part::Part;
 use super::peer_cluster::{PeerCluster, Security};
@@ -168,12 +168,12 @@ static SCENES: &[Scene] = &[
         messages(stage, paced(stage.settings))
     }),
     one("serial-1", "One message at a time, QoS 1", |stage| {
-        serial_messages(stage, 0)
+        serial_pairs(stage, 0)
     }),
     one(
         "serial-persistent",
         "One message at a time, persistent session, QoS 1",
-        |stage| serial_messages(stage, SESSION_S),
+        |stage| serial_pairs(stage, SESSION_S),
     ),
     one("fanout-1", "Fan-out, QoS 1", |stage| {
         messages(stage, fan_out(stage.settings))

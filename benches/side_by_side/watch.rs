@@ -94,10 +94,14 @@ impl<'a> Stage<'a> {
         }
     }
 
+    pub fn discard_samples(&mut self) {
+        self.samples.clear();
+    }
+
     /// Discards the samples and waits until the subject is idle, so that the next scene is not
     /// charged for earlier work.
     pub fn reset(&mut self) -> Result<(), Failure> {
-        self.samples.clear();
+        self.discard_samples();
         let cpu = || {
             self.subject
                 .pids()
