@@ -130,7 +130,7 @@ CHECKED = $(if $(filter root troupemq,$(CRATE)),-p troupemq,-p troupemq-$(CRATE)
 
 test-build: export RUSTC_WRAPPER ?= $(SCRIPTS)/rustc
 test-build: build-tools
-	$(CARGO) build --profile test --workspace --bins --examples --tests
+	PATH="$(SCRIPTS)/path:$$PATH" $(CARGO) build --profile test --workspace --bins --examples --tests
 
 check: build-tools ## Build CRATE=server alone, and run its unit tests
 	@if $(HAS_NEXTEST); then \

@@ -113,6 +113,15 @@ class CompilerTest(unittest.TestCase):
         for options in ("-C debug-assertions=off", "-C opt-level=3", "-C incremental=folder"):
             self.assertEqual(self.added(f"--emit=dep-info,link {options}"), "", options)
 
+    def test_c_libraries_get_their_options_without_a_variable_that_cargo_tracks(self) -> None:
+        with tempfile.TemporaryDirectory() as folder:
+            compiler = Path(folder, "cc")
+            compiler.write_text('#!/bin/sh\necho "$*"\n')
+            compiler.chmod(0o755)
+            for name, package, options in (("cc", "aws-lc-sys", "-O2 -g0"), ("gcc", "rdkafka-sys", "-O2 -O0 -g0")):
+                environment = {"PATH": f"/absent:{ROOT}/.ci/path:{folder}", "CARGO_PKG_NAME": package}
+                self.assertEqual(subprocess.check_output([name, "-O2"], env=environment, text=True).strip(), options)
+
 
 if __name__ == "__main__":
     unittest.main()
