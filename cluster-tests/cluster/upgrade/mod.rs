@@ -624,6 +624,8 @@ async fn a_node_among_nodes_that_are_too_old_disturbs_none_and_can_be_rolled_bac
     fill_second_half(&trio).await;
     assert!(two_serve(&trio) && !trio.nodes[2].is_up());
     assert!(trio.nodes[2].stderr().contains(BOTH_WAYS));
+    let status = trio.nodes[2].status().unwrap().to_string();
+    assert!(!status.contains("upgrade and start each"), "{status}");
 
     restart(&mut trio.nodes[2], Some(old_program()));
     trio.wait_ready_one(2);

@@ -19,11 +19,7 @@ impl ClusterState {
         if self.is_bootstrap_approved() {
             return None;
         }
-        if self
-            .transport
-            .as_ref()
-            .is_some_and(|it| it.has_incompatible_peer())
-        {
+        if self.has_incompatible_peer() {
             return Some("the nodes of an incompatible release to stop, because they may hold the cluster's data".to_owned());
         }
         if self.policy.bootstrap == Bootstrap::Majority {

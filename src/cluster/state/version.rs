@@ -47,6 +47,13 @@ impl ClusterState {
             .then(|| "the shards to take the rules of the cluster version".to_owned())
     }
 
+    /// Whether a peer recently had no protocol version in common with this node.
+    pub(super) fn has_incompatible_peer(&self) -> bool {
+        self.transport
+            .as_ref()
+            .is_some_and(|it| it.has_incompatible_peer())
+    }
+
     /// Whether a member ran an older release when it was last connected.
     pub(crate) fn has_older_member(&self) -> bool {
         let older = 1..self.settings.protocol.max;
@@ -109,6 +116,10 @@ impl ClusterState {
     /// A warning for operators about an unfinished upgrade.
     pub(crate) fn upgrade_warning(&self) -> Option<String> {
         let awaited = self.unfinished_upgrade()?;
+        // Upgrading such peers one by one would stop the cluster. Their refusal says what to do.
+        if !self.has_supported_version() && self.has_incompatible_peer() {
+            return None;
+        }
         let describe = |(name, is_connected): (String, bool)| {
             if is_connected {
                 format!("{name} (older release)")
