@@ -4,7 +4,7 @@
 #
 # Usage: upgrade.sh DIR COMMIT...
 #
-# DIR keeps the built releases between runs. TROUPEMQ_BIN names the new program (default: the dev build).
+# DIR keeps the built releases between runs. TROUPEMQ_BIN names the new program (default: that of `make test-build`).
 # With a single COMMIT, TROUPEMQ_OLD_BIN can name its program, which is then not built.
 set -eu
 
@@ -34,7 +34,7 @@ build() {
     mkdir "$source"
     git archive --output "$source/source.tar" "$1"
     tar -xf "$source/source.tar" -C "$source"
-    (cd "$source" && CARGO_PROFILE_DEV_DEBUG=0 "$cargo" build --locked --bin troupemq --target-dir "$source/target")
+    (cd "$source" && CARGO_PROFILE_DEV_DEBUG=0 "$cargo" build --profile test --locked --bin troupemq --target-dir "$source/target")
     cp "$source/target/debug/troupemq" "$2.part"
     mv "$2.part" "$2"
     rm -rf "$source"
