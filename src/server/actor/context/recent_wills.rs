@@ -15,6 +15,7 @@ use super::ServerContext;
 use super::resources::Resources;
 use crate::mqtt::{Message, QoS, topic_filter};
 use crate::replica::{Position, ShardId, State};
+use crate::telemetry::RateLimited;
 
 /// A Will is remembered this long, because a node that lags may not have delivered it yet.
 const REMEMBERED: Duration = Duration::from_secs(30);
@@ -25,6 +26,7 @@ const BYTES_MAX: usize = 136 * 1024 * 1024;
 const ENTRY_BYTES: usize = 560;
 /// A subscriber with more filters than this counts as one of every Will.
 const COMPARED_FILTERS_MAX: usize = 64;
+const WARN_EVERY: Duration = Duration::from_secs(10);
 
 /// Client id and topic.
 type Key = (ByteString, ByteString);
@@ -45,6 +47,7 @@ pub(crate) struct RecentWills {
     entries: Mutex<Entries>,
     /// Above this size, even Wills that are still in an outbox are forgotten.
     bytes_max: usize,
+    warnings: RateLimited,
 }
 
 #[derive(Default)]
@@ -70,6 +73,7 @@ impl RecentWills {
         Self {
             entries: Mutex::default(),
             bytes_max: resources.budget_share(4).min(BYTES_MAX),
+            warnings: RateLimited::new(WARN_EVERY),
         }
     }
 
@@ -105,8 +109,18 @@ impl RecentWills {
         known.is_everywhere = false;
         (known.position, known.published_at_ms) =
             (known.position, known.published_at_ms).max((position, published_at_ms));
+        let is_full = entries.bytes > self.bytes_max;
         while entries.bytes > self.bytes_max {
             entries.forget_oldest();
+        }
+        drop(entries);
+        if is_full {
+            crate::warn_limited!(
+                self.warnings,
+                limit_bytes = self.bytes_max,
+                "too many Wills are waiting; the oldest are still delivered, but possibly after \
+                 the messages of their clients' next connections"
+            );
         }
     }
 
@@ -346,6 +360,21 @@ mod tests {
         assert_eq!(kept(), [0, 1, 1]);
         wills.forget_old(2 * ENTRY_BYTES, || vec![at(3)]);
         assert_eq!(kept(), [0, 0, 1]);
+    }
+
+    #[test]
+    fn forgetting_a_will_that_is_still_in_the_outbox_is_logged() {
+        let topic = "t".repeat(65_535);
+        for (count, is_forgotten) in [(300, false), (400, true)] {
+            let wills = for_node(128);
+            let start = std::time::Instant::now();
+            for index in 1..=count {
+                record(&wills, index, &index.to_string(), &topic);
+            }
+            let has_warned = wills.warnings.admit(start).is_none();
+            assert_eq!(indexes(&wills, "1").is_empty(), is_forgotten);
+            assert_eq!(has_warned, is_forgotten);
+        }
     }
 
     #[test]
