@@ -272,9 +272,7 @@ impl Schema {
             }
         }
         add_queue_settings(&root, &mut custom);
-        let api = sections::rest_api::read(&root, &mut summary);
-        sections::rest_api::check_user_management(&root, &api, &settings.http);
-        custom.push(Box::new(api));
+        custom.push(Box::new(sections::rest_api::read(&root, &mut summary)));
         sections::exposure::check(&root, &settings.security);
         let added_authenticators = sections::authentication::added(&root);
         let has_authenticator =

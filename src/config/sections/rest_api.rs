@@ -7,11 +7,11 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
 use super::oidc::{self, OidcSettings};
-use super::{authentication, tls};
+use super::tls;
 use crate::rbac::{Hash, Password};
 use crate::render::Summary;
 use crate::schema::{CustomSection, Rule, Section, View};
-use crate::settings::{HttpListenerKind, HttpListenerSettings, Network, Secret, TlsSettings};
+use crate::settings::{Network, Secret, TlsSettings};
 use crate::web;
 
 /// Tokens are not throttled like passwords, so they must be too long to guess.
@@ -286,51 +286,6 @@ pub(crate) fn read(root: &View<'_>, out: &mut Summary) -> RestApiSettings {
         out.line("audit-log", settings.audit_log);
     }
     settings
-}
-
-/// Warns if built-in users are on, but no operator can reach the API to add one.
-pub(crate) fn check_user_management(
-    root: &View<'_>,
-    api: &RestApiSettings,
-    http: &[HttpListenerSettings],
-) {
-    let built_in = authentication::custom(root, "security/authentication/built-in");
-    let Some(built_in) = built_in.filter(|built_in| built_in.flag("enabled")) else {
-        return;
-    };
-    let ApiAccess {
-        authentication,
-        anonymous_role,
-        users,
-        tokens,
-        ..
-    } = &api.access;
-    let mut roles = users
-        .iter()
-        .map(|user| user.role)
-        .chain(tokens.iter().map(|token| token.role))
-        .chain(*anonymous_role);
-    let has_oidc_operator = api
-        .access
-        .oidc
-        .as_ref()
-        .is_some_and(|oidc| !oidc.operators.is_empty());
-    if api.https.is_empty()
-        && !http
-            .iter()
-            .any(|listener| listener.kind == HttpListenerKind::RestApi)
-    {
-        built_in.warning(
-            "nobody can add a user on this node, because it has no REST API; add \
-             <rest-api><enabled>true</enabled><listeners><http><port>8888</port></http></listeners></rest-api>",
-        );
-    } else if *authentication && !has_oidc_operator && !roles.any(|role| role == ApiRole::Operator)
-    {
-        built_in.warning(
-            "nobody can add a user on this node, because the REST API has no operator; add <role>operator</role> to a user \
-             or token in <rest-api><auth>",
-        );
-    }
 }
 
 fn https(listener: &View<'_>) -> Option<HttpsListenerSettings> {
