@@ -171,7 +171,7 @@ fn claim_rules() -> Vec<Rule> {
         .prints_with(detail(|jwt| jwt.permissions_claim.clone())),
         Rule::text(
             "roles-claim",
-            "The claim with the client's File RBAC roles.",
+            "The claim with the client's built-in or File RBAC roles.",
         )
         .format(CLAIM)
         .default("roles")
@@ -352,7 +352,7 @@ fn verify(element: &View<'_>) -> Option<VerifyClaim> {
     if let Some(name) = unknown.first() {
         let name = element.at("value").quote(name);
         element.at("value").error(format!(
-            "found placeholder {name}; allowed: ${{{{clientid}}}} and ${{{{username}}}}"
+            "found an unknown placeholder, {name}; allowed: ${{{{clientid}}}} and ${{{{username}}}}"
         ));
     }
     Some(VerifyClaim {

@@ -154,7 +154,7 @@ fn invalid_token_keys_are_reported_with_their_line_before_the_start() {
             format!(
                 "{keys}<verify-claim><claim>sub</claim><value>${{{{topic}}}}</value></verify-claim>"
             ),
-            "found placeholder \"topic\"; allowed: ${{clientid}} and ${{username}}",
+            "found an unknown placeholder, \"topic\"; allowed: ${{clientid}} and ${{username}}",
         ),
         (
             format!("{keys}<without-permissions>FILE_RBAC</without-permissions>"),

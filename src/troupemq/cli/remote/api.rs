@@ -91,7 +91,7 @@ pub(super) struct CommonArgs {
     #[arg(long, global = true)]
     json: bool,
 
-    /// Use the socket of the node with this data directory, which needs no REST API and no login
+    /// Use the socket of the node with this data directory, which needs no login
     #[arg(long, global = true, value_name = "DIR")]
     data: Option<PathBuf>,
 
