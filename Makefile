@@ -229,13 +229,16 @@ sim: ## Simulate clusters under faults: ARGS='--seeds 1..100 --nodes 3 --hours 1
 ### Benchmarks
 
 # `cargo bench` rebuilds the binary with the features of the tests, so the benchmarks measure a copy of the real one.
-BENCH = TROUPEMQ_BENCH_BROKER="$${TROUPEMQ_BENCH_BROKER:-$(CURDIR)/target/bench/troupemq}" $(CARGO) bench --bench suites --
+MEASURED = TROUPEMQ_BENCH_BROKER="$${TROUPEMQ_BENCH_BROKER:-$(CURDIR)/target/bench/troupemq}"
+BENCH = $(MEASURED) $(CARGO) bench --bench suites --
 bench-program: build
 	@install -D target/release/troupemq target/bench/troupemq
 
 # benches/side_by_side/settings.rs lists the variables; TROUPEMQ_BENCH_QUICK=1 is a smoke test. A whole run on a quiet machine writes benches/RESULTS.md.
+# The optimised program also makes the load, so the runner shares the build of the tests.
 bench: bench-program test-commands ## Compare with the installed RabbitMQ, NATS and mosquitto, or with PEERS="/path/flashmq ..."
-	$(BENCH) side-by-side
+	$(MEASURED) TROUPEMQ_BENCH_GENERATOR="$${TROUPEMQ_BENCH_GENERATOR:-$(CURDIR)/target/bench/troupemq}" \
+	  $(CARGO) bench --profile test --workspace --bench suites -- side-by-side
 
 # KILLS=50 for the figures to quote; benches/cluster/settings.rs lists all variables.
 bench-cluster: bench-program ## Measure a cluster of three: fail-over, restart, replicated messages

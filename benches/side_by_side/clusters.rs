@@ -6,10 +6,10 @@
 
 use std::time::Duration;
 
-use troupemq::load::{FlowPlan, Mark, OfflinePlan, Shape, show};
+use troupemq::load::{FlowPlan, OfflinePlan, Shape, show};
 use troupemq::mqtt::QoS::AtLeastOnce;
 
-use super::devices::Devices;
+use super::devices;
 use super::figure::{self, Round};
 use super::loads::{self, flow};
 use super::settings::Settings;
@@ -55,19 +55,7 @@ pub fn clean_storm(stage: &mut Stage<'_>) -> Result<Round, Failure> {
 }
 
 pub fn persistent_storm(stage: &mut Stage<'_>) -> Result<Round, Failure> {
-    stage.sample(Mark::Ready)?;
-    let devices = Devices::connect(stage, stage.settings.devices)?;
-    stage.sample(Mark::Held)?;
-    let values = devices.storm_values(stage);
-    let faults = devices
-        .remove_sessions(stage)
-        .err()
-        .map(|error| format!("cannot remove the sessions afterwards: {error}"));
-    Ok(Round {
-        faults: faults.into_iter().collect(),
-        counts_with_faults: true,
-        ..Round::of(values)
-    })
+    devices::connect(stage, stage.settings.devices, &[], |_, _| ())
 }
 
 pub fn full_load(stage: &mut Stage<'_>) -> Result<Round, Failure> {

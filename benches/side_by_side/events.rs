@@ -8,7 +8,7 @@ use tokio::time::timeout;
 use troupemq::load::{Client, Mark, Session, Target};
 use troupemq::mqtt::{Packet, QoS, codec};
 
-use super::devices::{Devices, ID_PREFIX, SESSION_S};
+use super::devices::{self, ID_PREFIX, SESSION_S};
 use super::figure::{self, Round};
 use super::loads::DRAIN;
 use super::watch::Stage;
@@ -29,27 +29,23 @@ pub fn storm(stage: &mut Stage<'_>) -> Result<Round, Failure> {
         &Session::kept(SESSION_S),
     ))?;
     runtime.block_on(reader.subscribe("$client-events/#", QoS::AtLeastOnce))?;
-    stage.sample(Mark::Ready)?;
-    let (devices, connected_at, last_event_at) = thread::scope(|scope| {
-        let reading = scope.spawn(|| runtime.block_on(read(&mut reader, count)));
-        (
-            Devices::connect(stage, count),
-            Instant::now(),
-            reading.join(),
-        )
-    });
-    let devices = devices?;
-    let last_event_at = last_event_at.map_err(|_| "the reader of the events panicked")??;
-    stage.sample(Mark::Held)?;
-    let mut values = devices.storm_values(stage);
-    values.push((
-        figure::EVENT_DELAY,
-        last_event_at
-            .saturating_duration_since(connected_at)
-            .as_secs_f64()
-            * 1000.0,
-    ));
-    Ok(Round::of(values))
+    // The thread returns the reader, so that it is still connected when the broker is sampled.
+    let mut reading = Some(thread::spawn(move || {
+        (runtime.block_on(read(&mut reader, count)), reader, runtime)
+    }));
+    let (mut connected_at, mut last_event_at) = (None, None);
+    let mut round = devices::connect(stage, count, &[], |_, mark| match mark {
+        Mark::End => connected_at = Some(Instant::now()),
+        Mark::Held => last_event_at = reading.take().map(thread::JoinHandle::join),
+        _ => {}
+    })?;
+    if let Some((connected_at, last_event_at)) = connected_at.zip(last_event_at) {
+        let (last_event_at, ..) = last_event_at.map_err(|_| "the reader of the events panicked")?;
+        let delay = last_event_at?.saturating_duration_since(connected_at);
+        let delay_ms = delay.as_secs_f64() * 1000.0;
+        round.values.push((figure::EVENT_DELAY, delay_ms));
+    }
+    Ok(round)
 }
 
 /// Reads until each of the devices has had its event, and returns that time.

@@ -16,7 +16,7 @@ use super::allow_all::AllowAll;
 use super::broker::Broker;
 use super::broker::callgrind::{Counters, Method, Profile};
 use super::broker::config::Feature;
-use super::devices::Devices;
+use super::devices::{ID_PREFIX, SESSION_S};
 use super::figure::{Figure, Round, lower};
 use super::watch::Stage;
 use crate::Failure;
@@ -90,18 +90,32 @@ pub fn play(stage: &mut Stage<'_>) -> Result<Round, Failure> {
     let runtime = new_runtime()?;
     let mut values = Vec::new();
 
-    let open = |number: usize| async move {
-        Client::open(target, number, &format!("clean-{number}"), &Session::CLEAN).await
+    let handshakes = stage.settings.handshakes;
+    let connect = |prefix: &str, session: &Session| {
+        let open = |number: usize| async move {
+            Client::open(target, number, &format!("{prefix}{number}"), session).await
+        };
+        let connects = stream::iter(0..CLIENTS)
+            .map(open)
+            .buffer_unordered(handshakes);
+        runtime.block_on(connects.try_collect::<Vec<_>>())
     };
-    let connects = stream::iter(0..CLIENTS)
-        .map(open)
-        .buffer_unordered(stage.settings.handshakes);
-    let (_clients, profile) = count(&counters, || {
-        Ok(runtime.block_on(connects.try_collect::<Vec<_>>())?)
-    })?;
+    let (_clients, profile) = count(&counters, || Ok(connect("clean-", &Session::CLEAN)?))?;
     values.extend(per_operation(&profile, CLEAN_CONNECT, CLIENTS)?);
 
-    let (_devices, profile) = count(&counters, || Devices::connect(stage, CLIENTS))?;
+    let (_devices, profile) = count(&counters, || {
+        let mut devices = connect(ID_PREFIX, &Session::kept(SESSION_S))?;
+        // Without this pause, timing would decide whether a session is written once or twice.
+        thread::sleep(SETTLE);
+        let subscribes = stream::iter(devices.iter_mut().enumerate())
+            .map(|(number, device)| async move {
+                let topic = format!("fleet/{number}/commands");
+                device.subscribe(&topic, QoS::AtLeastOnce).await.map(drop)
+            })
+            .buffer_unordered(handshakes);
+        runtime.block_on(subscribes.try_collect::<()>())?;
+        Ok(devices)
+    })?;
     values.extend(per_operation(&profile, CONNECT_AND_SUBSCRIBE, CLIENTS)?);
 
     let mut pairs = runtime.block_on(try_join_all(

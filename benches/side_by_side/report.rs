@@ -284,7 +284,7 @@ impl<'a> Report<'a> {
         );
         section(
             "Checks",
-            "A round with a fault does not count for a median, unless the fault followed the measurement or is the fleet's.",
+            "A round with a fault does not count for a median, except in the scenarios of a fleet.",
             self.checks(),
         );
         section(
