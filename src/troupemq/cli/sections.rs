@@ -76,8 +76,9 @@ mod tests {
         assert!(built_in.section::<PresenceSettings>().unwrap().enabled);
     }
 
+    /// They can be added through the node's socket.
     #[test]
-    fn built_in_users_that_nobody_can_add_get_a_warning() {
+    fn built_in_users_get_no_warning_without_an_operator_of_the_rest_api() {
         let users = DEFAULT.replace(
             "</hivemq>",
             "<security><authentication><built-in/></authentication></security></hivemq>",
@@ -96,16 +97,8 @@ mod tests {
         let without_api = users
             .replace("<rest-api>", "<!--")
             .replace("</rest-api>", "-->");
-        for (text, remedy) in [
-            (without_api, "add <rest-api>"),
-            (with_role("viewer"), "add <role>operator</role>"),
-        ] {
-            let warnings = parse(&text).loaded.warnings;
-            assert!(
-                warnings.len() == 1 && warnings[0].message.contains(remedy),
-                "{warnings:?}"
-            );
-        }
+        assert_eq!(parse(&without_api).loaded.warnings, []);
+        assert_eq!(parse(&with_role("viewer")).loaded.warnings, []);
     }
 
     #[test]
