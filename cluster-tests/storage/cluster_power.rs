@@ -252,9 +252,12 @@ async fn messages_acknowledged_by_two_nodes_survive_a_power_failure_of_one() {
     trio.nodes[1].launch();
     trio.nodes[2].signal(Signal::CONT);
     trio.nodes[1].wait_ready();
-    wait::until("two nodes serve", SOON, || {
-        trio.nodes[1..].iter().all(Node::is_up).then_some(())
-    });
+    // The third node must keep up for a while before it serves again, and reports that it is ready
+    // during the first seconds of such a pause.
+    let options = Options::v5("waits");
+    let connects = async || Client::try_connect(trio.mqtt(2), &options).await.ok();
+    let client = wait::until_async("the third node serves", SOON, connects).await;
+    client.disconnect().await;
     agree(&trio.all_mqtt()[1..], acknowledged).await;
     holds(trio.mqtt(1), acknowledged).await;
     trio.nodes[1..].iter_mut().for_each(Node::kill);

@@ -232,6 +232,9 @@ async fn a_backup_and_a_trace_stop_before_messages_are_refused() {
     };
     start(&mut node).await;
     store(&node, 0..140).await;
+    // Until two samples of the volume have included them, these messages count twice.
+    node.stop();
+    node.start();
     // The reserve is 12 MiB, so the backup would fit only by taking a part of it.
     volume.fill_except(24 * MIB);
     let started = api::json(&node, "POST", BACKUPS, b"", 200)["backup"].take();
