@@ -1,6 +1,7 @@
 //! Tests of the check of a running node's files, and of what counts as damage.
 
 use std::os::unix::fs::FileExt;
+use std::time::{Duration, Instant};
 
 use rustix::io::Errno;
 
@@ -287,10 +288,16 @@ fn the_rest_of_a_keyspace_whose_deletion_was_interrupted_is_no_damage() {
 #[test]
 fn a_sealed_journal_is_not_kept_for_a_quiet_group() {
     let dir = tempfile::tempdir().unwrap();
-    let (storage, _) = filled(dir.path());
+    // A start cuts the journal's unused end. The engine itself flushes for a journal of full length.
+    drop(filled(dir.path()));
+    let storage = start(dir.path()).unwrap();
     (0..65).for_each(|_| write(&storage, "large", 1_000_000));
     storage.file_states().flush_memtable(2);
-    storage.file_states().reclaim(None).unwrap();
-    drop(storage);
-    assert!(!dir.path().join("state/0.jnl").exists());
+    // The engine's worker seals and deletes the journal, and a node reclaims several times per second.
+    let began = Instant::now();
+    while dir.path().join("state/0.jnl").exists() {
+        assert!(began.elapsed() < Duration::from_secs(30), "0.jnl is kept");
+        storage.file_states().reclaim(None).unwrap();
+        engine::poll();
+    }
 }
