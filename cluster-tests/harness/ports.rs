@@ -1,42 +1,14 @@
 //! Reserves ports that must be known before a process starts, and checks whether a port is open.
 
 use std::io::ErrorKind;
-use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::ops::Range;
-use std::sync::{LazyLock, Mutex};
-use std::{env, process};
+use std::net::{SocketAddr, TcpStream};
 
 use super::{SOON, wait};
 
-/// Below the kernel's ephemeral range, so that no outgoing connection takes the port of a stopped
-/// node.
-const ALL: Range<u16> = 12_000..31_900;
-/// nextest runs each test in its own process, and numbers the running ones. Each gets its own
-/// range.
-const SLOTS: u16 = 32;
+#[path = "../../src/cluster/cluster_test/ports.rs"]
+mod ranges;
 
-static UNUSED: LazyLock<Mutex<Vec<u16>>> = LazyLock::new(|| {
-    let slot = env::var("NEXTEST_TEST_GLOBAL_SLOT")
-        .ok()
-        .and_then(|slot| slot.parse::<u16>().ok());
-    let per_slot = (ALL.end - ALL.start) / SLOTS;
-    let first = |slot| ALL.start + slot % SLOTS * per_slot;
-    let mut ports: Vec<u16> = slot
-        .map_or(ALL, |slot| first(slot)..first(slot) + per_slot)
-        .collect();
-    // Concurrent test runs, and successive tests in one slot, start at different ports.
-    let start = process::id() as usize * 997 % ports.len();
-    ports.rotate_left(start);
-    Mutex::new(ports)
-});
-
-/// Returns a port that was free a moment ago and that no other test of this run is using.
-pub fn reserve() -> u16 {
-    let mut unused = UNUSED.lock().expect("the lock is not poisoned");
-    std::iter::from_fn(|| unused.pop())
-        .find(|&port| TcpListener::bind(("127.0.0.1", port)).is_ok())
-        .expect("a free port")
-}
+pub use ranges::reserve;
 
 /// Whether the port refuses a TCP connection, as a load balancer's check would find.
 pub fn is_closed(address: SocketAddr) -> bool {

@@ -59,22 +59,9 @@ pub struct TestNode {
     pub hooks: Arc<Recorder>,
 }
 
-/// Returns an address that was just free and is unique in this process. It lies below the kernel's
-/// ephemeral port range, so no outgoing connection can take it.
+/// Returns an address that no other running test uses.
 pub fn free_address() -> SocketAddr {
-    const PORTS: std::ops::Range<u32> = 12_000..31_900;
-    static GIVEN: AtomicU32 = AtomicU32::new(0);
-    loop {
-        let given = GIVEN.fetch_add(1, Ordering::Relaxed);
-        assert!(given < PORTS.len() as u32, "no free port in {PORTS:?}");
-        // Concurrent test runs start at different ports.
-        let port = PORTS.start + (std::process::id() * 997 + given) % PORTS.len() as u32;
-        if let Ok(listener) =
-            std::net::TcpListener::bind(("127.0.0.1", u16::try_from(port).unwrap()))
-        {
-            return listener.local_addr().unwrap();
-        }
-    }
+    SocketAddr::from(([127, 0, 0, 1], super::ports::reserve()))
 }
 
 /// The plan of a cluster: names, ports and data directories.

@@ -5,6 +5,7 @@ mod large;
 mod member_wait;
 mod membership;
 mod partition;
+mod ports;
 mod refill;
 mod repair;
 mod restart_lease;
