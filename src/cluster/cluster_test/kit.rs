@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use tempfile::TempDir;
 
 use crate::env::clock::wall_ms;
+use crate::group::placement::VOTERS_MAX;
 use crate::mqtt::{Message, Origin, QoS};
 use crate::replica::event::Event;
 use crate::replica::{Command, NodeId, ShardId, State};
@@ -157,9 +158,7 @@ impl Plan {
         for node in 0..self.addresses.len() {
             nodes.push(self.start(node).await);
         }
-        for node in &nodes {
-            node.ready().await;
-        }
+        wait_formed(&nodes).await;
         nodes
     }
 }
@@ -226,6 +225,29 @@ pub async fn wait_for(what: &str, condition: impl Fn() -> bool, state: impl Fn()
         assert!(Instant::now() < until, "no {what}: {}", state());
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
+}
+
+/// Waits until all nodes are ready and each group has all its voters. A node that missed the
+/// bootstrap is ready as a learner, and the cluster cannot lose a node before it votes.
+pub async fn wait_formed(nodes: &[TestNode]) {
+    for node in nodes {
+        node.ready().await;
+        wait_voters(node, nodes.len().min(VOTERS_MAX)).await;
+    }
+}
+
+pub async fn wait_voters(node: &TestNode, count: usize) {
+    let all = || {
+        node.cluster
+            .status()
+            .groups
+            .iter()
+            .all(|group| group.voters.len() == count && !group.changing)
+    };
+    wait_for(&format!("{count} voters"), all, || {
+        format!("{:?}", node.cluster.status().groups)
+    })
+    .await;
 }
 
 /// Waits until all nodes hold the same state; the node that submitted last comes last.

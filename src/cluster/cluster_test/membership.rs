@@ -13,7 +13,9 @@ use crate::storage::recover::{self, IdentityPolicy};
 use crate::storage::{Mode, Storage, StorageError};
 use crate::{ClusterSettings, LeaveError, RemoveError, node_id};
 
-use super::kit::{Plan, SHARDS, TestNode, free_address, log, wait_for, wait_same_state};
+use super::kit::{
+    Plan, SHARDS, TestNode, free_address, log, wait_for, wait_same_state, wait_voters,
+};
 
 /// Long enough for several elections.
 const ELECTIONS: Duration = Duration::from_secs(4);
@@ -27,20 +29,6 @@ fn voters(node: &TestNode) -> Vec<BTreeSet<u64>> {
         .collect()
 }
 
-async fn wait_voters(node: &TestNode, count: usize) {
-    let all = || {
-        node.cluster
-            .status()
-            .groups
-            .iter()
-            .all(|group| group.voters.len() == count && !group.changing)
-    };
-    wait_for(&format!("{count} voters"), all, || {
-        format!("{:?}", node.cluster.status().groups)
-    })
-    .await;
-}
-
 fn may_vote(node: &TestNode) -> bool {
     node.cluster.groups().iter().all(|group| group.may_vote())
 }
@@ -48,7 +36,6 @@ fn may_vote(node: &TestNode) -> bool {
 /// Node 0 and 1 hold what node 2 missed; then node 0 is away and node 1 comes back empty.
 async fn with_a_lost_disk(plan: &Plan) -> (TestNode, TestNode) {
     let mut nodes = plan.start_all().await;
-    wait_voters(&nodes[0], 3).await;
     let last = nodes.pop().unwrap();
     last.cluster.shutdown().await;
     drop(last);
@@ -152,7 +139,6 @@ async fn an_empty_replica_with_a_bootstrap_vote_has_no_vote_in_the_old_cluster()
     log();
     let plan = Plan::new(3, Mode::File);
     let mut nodes = plan.start_all().await;
-    wait_voters(&nodes[0], 3).await;
     wait_for(
         "votes in what was founded with them",
         || nodes.iter().all(may_vote),
@@ -230,7 +216,6 @@ async fn a_node_that_returns_with_applied_entries_that_were_given_up_fails_and_n
     log();
     let plan = Plan::new(3, Mode::File);
     let mut nodes = plan.start_all().await;
-    wait_voters(&nodes[0], 3).await;
     nodes.pop().unwrap().cluster.shutdown().await;
     nodes[0].ready().await;
     for i in 0..40 {
@@ -278,7 +263,6 @@ async fn a_cluster_cannot_resume_if_no_node_knows_the_members() {
     log();
     let plan = Plan::new(3, Mode::File);
     let nodes = plan.start_all().await;
-    wait_voters(&nodes[0], 3).await;
     for (node, others) in [(0, [1, 2]), (1, [0, 2]), (2, [0, 1])] {
         let others = Some(others.map(Plan::name).to_vec());
         wait_for(
@@ -330,7 +314,6 @@ async fn votes_regained_by_an_empty_replica_survive_a_cluster_restart() {
     log();
     let plan = Plan::new(4, Mode::File);
     let mut nodes = plan.start_all().await;
-    wait_voters(&nodes[0], 4).await;
     let away = nodes.pop().unwrap();
     away.cluster.shutdown().await;
     drop(away);
@@ -405,7 +388,6 @@ async fn nothing_is_given_up_in_a_cluster_that_has_leaders() {
     log();
     let plan = Plan::new(3, Mode::File);
     let mut nodes = plan.start_all().await;
-    wait_voters(&nodes[0], 3).await;
     drop(nodes.pop());
     plan.wipe(2).await;
     let empty = plan.start(2).await;
@@ -441,7 +423,6 @@ async fn the_next_leader_finishes_an_interrupted_membership_change() {
     log();
     let plan = Plan::new(3, Mode::File);
     let mut nodes = plan.start_all().await;
-    wait_voters(&nodes[0], 3).await;
     let leads = |node: &TestNode| node.cluster.leads(ShardId(0));
     wait_for("a leader", || nodes.iter().any(leads), String::new).await;
     let leader = nodes.iter().position(leads).unwrap();
@@ -482,7 +463,6 @@ async fn a_node_that_moved_is_found_at_its_new_address() {
     log();
     let plan = Plan::new(3, Mode::File);
     let mut nodes = plan.start_all().await;
-    wait_voters(&nodes[0], 3).await;
     let moved = nodes.pop().unwrap();
     moved.cluster.shutdown().await;
     drop(moved);
@@ -540,7 +520,6 @@ async fn a_node_that_leaves_is_in_no_group_and_its_directory_records_that() {
     log();
     let plan = Plan::new(3, Mode::File);
     let mut nodes = plan.start_all().await;
-    wait_voters(&nodes[0], 3).await;
     nodes[0].retain("a").await;
     let gone = nodes.pop().unwrap();
     let reported = parking_lot::Mutex::new(Vec::new());
@@ -595,7 +574,6 @@ async fn a_node_needed_for_a_majority_cannot_leave() {
     log();
     let plan = Plan::new(3, Mode::InMemory);
     let mut nodes = plan.start_all().await;
-    wait_voters(&nodes[0], 3).await;
     let dead = nodes.pop().unwrap();
     let dead_id = dead.cluster.node();
     drop(dead);
@@ -634,7 +612,6 @@ async fn removing_a_dead_node_without_a_majority_reports_the_missing_voters() {
     log();
     let plan = Plan::new(3, Mode::InMemory);
     let mut nodes = plan.start_all().await;
-    wait_voters(&nodes[0], 3).await;
     let dead_id = nodes[2].cluster.node();
     nodes.truncate(1);
     nodes[0].cluster.minority().await;
@@ -650,7 +627,6 @@ async fn a_restarted_node_is_not_draining() {
     log();
     let plan = Plan::new(3, Mode::File);
     let mut nodes = plan.start_all().await;
-    wait_voters(&nodes[0], 3).await;
     let stopping = nodes.pop().unwrap();
     let id = stopping.cluster.node();
     let before = stopping.cluster.incarnation();
@@ -687,7 +663,6 @@ async fn leadership_goes_where_an_operator_wants_it_and_stays() {
     log();
     let plan = Plan::new(3, Mode::InMemory);
     let nodes = plan.start_all().await;
-    wait_voters(&nodes[0], 3).await;
     let asked = &nodes[0];
     let name = Plan::name(2);
     for group in ["meta", "0", "1"] {
@@ -733,7 +708,6 @@ async fn five_of_seven_nodes_vote_and_a_learner_replaces_a_leaving_voter() {
     log();
     let plan = Plan::new(7, Mode::InMemory);
     let mut nodes = plan.start_all().await;
-    wait_voters(&nodes[0], 5).await;
     let all_replicate = || {
         nodes[0]
             .cluster

@@ -8,7 +8,7 @@ use crate::replica::{Outcome, ShardId};
 use crate::storage::Mode;
 use crate::{ClusterSettings, SubmitError};
 
-use super::kit::{Plan, SHARDS, TestNode, log, retain, wait_for, wait_same_state};
+use super::kit::{Plan, SHARDS, TestNode, log, retain, wait_for, wait_formed, wait_same_state};
 use super::visibility::{has, retain_everywhere};
 use super::wire::Wire;
 
@@ -52,9 +52,7 @@ impl Wired {
                 .await,
             );
         }
-        for node in &nodes {
-            node.ready().await;
-        }
+        wait_formed(&nodes).await;
         // A link can begin on a relay while its peer starts. A cut would then break that link too.
         wait_for(
             "direct links",

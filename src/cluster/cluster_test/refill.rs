@@ -51,15 +51,9 @@ async fn damaged_nodes_keep_serving_while_a_voter_is_away_and_are_then_refilled_
         nodes.push(start(&plan, node).await);
     }
     for (node, storage) in &nodes {
-        let all_vote = || {
-            node.cluster
-                .status()
-                .groups
-                .iter()
-                .all(|group| group.voters.len() == NODES && !group.changing)
-        };
-        let is_settled = || all_vote() && storage.peer_names().is_some_and(|it| it.len() == 4);
-        wait_for("five voters", is_settled, || {
+        wait_voters(node, NODES).await;
+        let knows_peers = || storage.peer_names().is_some_and(|it| it.len() == 4);
+        wait_for("names of the peers", knows_peers, || {
             format!("{:?}", node.cluster.status())
         })
         .await;

@@ -8,7 +8,9 @@ use crate::replica::{NodeId, Outcome, ShardId};
 use crate::storage::Mode;
 use crate::{ClusterSettings, PeerMessage, RemoveError, node_id};
 
-use super::kit::{Plan, SHARDS, TestNode, log, retain, retain_bytes, wait_for, wait_same_state};
+use super::kit::{
+    Plan, SHARDS, TestNode, log, retain, retain_bytes, wait_for, wait_formed, wait_same_state,
+};
 
 fn leader_of(nodes: &[TestNode], shard: ShardId) -> Option<usize> {
     nodes.iter().position(|node| node.cluster.leads(shard))
@@ -120,9 +122,7 @@ async fn the_lease_of_a_leader_whose_process_is_gone_is_not_waited_for() {
         };
         nodes.push(plan.start_with(node, patient).await);
     }
-    for node in &nodes {
-        node.ready().await;
-    }
+    wait_formed(&nodes).await;
     nodes[0].retain("before").await;
     let shard = ShardId(0);
     wait_for("leader", || leader_of(&nodes, shard).is_some(), String::new).await;
@@ -139,7 +139,7 @@ async fn the_lease_of_a_leader_whose_process_is_gone_is_not_waited_for() {
     wait_for(
         "death",
         || nodes.iter().all(|node| !alive(node).contains(&dead)),
-        String::new,
+        || format!("{:#?}", [0, 1].map(|node| nodes[node].cluster.status())),
     )
     .await;
     wait_same_state(&[&nodes[0], &nodes[1]]).await;

@@ -4,7 +4,7 @@
 //! older one lacks. The black-box tests start from an older program's data, and roll its processes
 //! if given its binary.
 
-use super::kit::{Plan, TestNode, wait_for, wait_same_state};
+use super::kit::{Plan, TestNode, wait_for, wait_formed, wait_same_state};
 use crate::protocol::version::{VERSION_MAX, VERSION_MIN};
 use crate::storage::Mode;
 use crate::{ClusterSettings, Protocol};
@@ -37,9 +37,7 @@ async fn a_cluster_is_rolled_to_the_next_release_and_uses_it_only_then() {
                 .await,
         );
     }
-    for node in &nodes {
-        node.ready().await;
-    }
+    wait_formed(&nodes).await;
     for rolled in 0..3 {
         nodes[rolled].retain(&format!("before/{rolled}")).await;
         assert_eq!(
@@ -107,9 +105,7 @@ async fn the_cluster_version_is_not_raised_while_an_absent_member_may_roll_back(
     for node in 0..3 {
         nodes.push(plan.start_with(node, raised(node, VERSION_MIN)).await);
     }
-    for node in &nodes {
-        node.ready().await;
-    }
+    wait_formed(&nodes).await;
     for rolled in 0..3 {
         let old = nodes.remove(rolled);
         old.cluster.shutdown().await;
