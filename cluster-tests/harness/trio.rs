@@ -57,7 +57,7 @@ impl Trio {
         }
     }
 
-    /// Three nodes, started at the same moment, all ready and voting.
+    /// Three nodes, started at the same moment, all ready.
     pub fn ready(weight: Weight) -> Self {
         Self::ready_with(weight, |_| {})
     }
@@ -65,8 +65,6 @@ impl Trio {
     pub fn ready_with(weight: Weight, shape: impl Fn(&mut Config)) -> Self {
         let mut trio = Self::new(weight, shape);
         trio.start_all();
-        // A node that missed the bootstrap is ready as a learner.
-        trio.nodes.iter().for_each(|node| wait_voters(node, 3));
         trio
     }
 
@@ -127,26 +125,6 @@ pub fn alive(node: &Node) -> u64 {
     cluster_details(node)
         .and_then(|details| details["cluster-size"].as_u64())
         .unwrap_or(0)
-}
-
-/// Waits until every group has this many voters, and no membership change is in progress.
-pub fn wait_voters(node: &Node, count: usize) {
-    wait::until(
-        &format!("{} sees {count} voters in every group", node.name),
-        SOON * 3,
-        || {
-            let status = node.status()?;
-            let is_settled = |group: &serde_json::Value| {
-                group["voters"].as_array().map(Vec::len) == Some(count)
-                    && group["changing"] == false
-            };
-            status["groups"]
-                .as_array()?
-                .iter()
-                .all(is_settled)
-                .then_some(())
-        },
-    );
 }
 
 /// Waits until the nodes lead the groups in turn. The balancer then moves no more leadership.

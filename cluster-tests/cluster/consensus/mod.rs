@@ -10,8 +10,7 @@ mod zones;
 
 use crate::harness::config::{ClusterConfig, Config, SECRET};
 use crate::harness::node::Node;
-use crate::harness::ports;
-use crate::harness::trio::wait_voters;
+use crate::harness::{SOON, ports, wait};
 
 /// Starts `node1` and so on with two shards, and waits until they are ready. `prepare` gets each
 /// node and its index first.
@@ -41,6 +40,26 @@ fn start_nodes(count: usize, prepare: impl Fn(&mut Node, usize)) -> Vec<Node> {
     let mut nodes: Vec<Node> = all_ports.iter().enumerate().map(launch).collect();
     nodes.iter_mut().for_each(Node::wait_ready);
     nodes
+}
+
+/// Waits until every group has this many voters, and no membership change is in progress.
+fn wait_voters(node: &Node, count: usize) {
+    wait::until(
+        &format!("{} sees {count} voters in every group", node.name),
+        SOON * 3,
+        || {
+            let status = node.status()?;
+            let is_settled = |group: &serde_json::Value| {
+                group["voters"].as_array().map(Vec::len) == Some(count)
+                    && group["changing"] == false
+            };
+            status["groups"]
+                .as_array()?
+                .iter()
+                .all(is_settled)
+                .then_some(())
+        },
+    );
 }
 
 fn set_env(node: &mut Node, name: &str, value: &str) {

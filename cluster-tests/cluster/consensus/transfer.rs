@@ -2,6 +2,7 @@
 
 use rustix::process::Signal;
 
+use super::wait_voters;
 use crate::harness::permit::Weight;
 use crate::harness::trio::Trio;
 use crate::harness::{SOON, wait};
@@ -9,6 +10,7 @@ use crate::harness::{SOON, wait};
 #[test]
 fn a_transfer_to_a_node_that_just_fell_silent_is_refused_without_an_election() {
     let mut trio = Trio::ready(Weight::Cluster);
+    wait_voters(&trio.nodes[0], 3);
     // This also keeps the balancer from moving the group.
     let moved = trio.nodes[0].admin(&["transfer-leadership", "--to", "node3", "--group", "meta"]);
     assert_eq!(moved.code, Some(0), "{moved:?}");
