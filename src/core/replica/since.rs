@@ -120,3 +120,11 @@ pub const GRACE_PERIODS: u16 = 10;
 pub const ASSUMED_SENT: u16 = 10;
 /// `Extension::EndLost`.
 pub const STEPWISE_ENDS: u16 = 10;
+
+/// A page of retained messages can refer to a payload that its shard already stores.
+pub const RETAINED_REFERENCES: u16 = 11;
+/// Versions of lifecycle events and presence follow the shard's time, and each event of a client
+/// is later than its last.
+pub const TIMED_VERSIONS: u16 = 11;
+/// A publisher's user property cannot change the reason of a drop.
+pub const ESCAPED_DROP_DETAILS: u16 = 11;
