@@ -52,6 +52,13 @@ spec:
           annotations:
             summary: "{{ `{{ $labels.pod }}` }} is unreachable"
             description: "Its clients can resume their sessions on the other nodes. Restart the node; it resumes from its data."
+        - alert: TroupeMQNoQuorumMargin
+          expr: max by (peer) (troupemq_peer_link_up{{ $of }}) == 0 and on () max(troupemq_cluster_quorum_margin{{ $of }}) < 1 and on () max(troupemq_cluster_unreachable_voters{{ $of }}) > 0
+          for: 2m
+          labels: {severity: critical}
+          annotations:
+            summary: "{{ `{{ $labels.peer }}` }} is missing, and the cluster cannot survive another failure"
+            description: "No node reaches it. Start it, or add a node and run troupemq cluster forget. On Kubernetes, look for a pod that is Pending."
         - alert: TroupeMQNotReady
           expr: troupemq_ready{{ $of }} == 0 and troupemq_draining{{ $of }} == 0
           for: 5m
