@@ -389,7 +389,7 @@ impl SimClient {
                 );
                 let will = connection.will;
                 oracle.connected(
-                    self.index,
+                    (self.index, node),
                     will,
                     present,
                     self.accepted > 0 && self.profile.persistent,

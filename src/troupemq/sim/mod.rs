@@ -16,6 +16,7 @@ mod coverage;
 mod disk;
 mod external;
 mod faults;
+mod losses;
 mod network;
 mod node;
 mod oracle;
@@ -153,6 +154,8 @@ mod cluster_events_test;
 mod counts;
 #[cfg(test)]
 mod grace_test;
+#[cfg(test)]
+mod low_space_test;
 #[cfg(test)]
 mod move_test;
 #[cfg(test)]

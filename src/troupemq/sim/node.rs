@@ -36,6 +36,7 @@ use crate::telemetry::Metrics;
 use super::channels::ChannelClients;
 use super::disk::Disk;
 use super::external::External;
+use super::losses::Losses;
 use super::network::{self, Network};
 use super::pipe::{NodeEnd, Pipe};
 use super::plan::{Feature, Plan};
@@ -85,6 +86,7 @@ pub struct SimNode {
     pub channel_clients: Option<ChannelClients>,
     pub refusals: Arc<Refusals>,
     pub removals: Arc<Removals>,
+    pub losses: Arc<Losses>,
 }
 
 /// The protocol of the previous release, with a wait before the raise that fits into a run.
@@ -124,6 +126,8 @@ struct Process {
     node: Arc<ServerContext>,
     storage: Arc<Storage>,
     turn: RefCell<Option<Turn>>,
+    /// The last value of the metric of reports that were not stored.
+    reports_not_stored: u64,
     /// Client connections.
     pipes: Vec<std::rc::Weak<RefCell<Pipe>>>,
     system: actix_rt::SystemRunner,
@@ -154,6 +158,7 @@ impl SimNode {
             is_out: false,
             refusals: Arc::default(),
             removals: Arc::default(),
+            losses: Arc::default(),
             stored_terms: [0; GROUPS],
             external: None,
             channel_clients: None,
@@ -255,6 +260,7 @@ impl SimNode {
         match started {
             Ok(((local, cluster, node), storage)) => {
                 node.observers.add(Arc::clone(&self.refusals) as _);
+                node.observers.add(Arc::clone(&self.losses) as _);
                 node.observers.add_recorder(Arc::clone(&self.removals) as _);
                 let turn = RefCell::new(turn);
                 self.process = Some(Process {
@@ -264,6 +270,7 @@ impl SimNode {
                     node,
                     storage,
                     turn,
+                    reports_not_stored: 0,
                     pipes: Vec::new(),
                     system,
                 });
@@ -468,6 +475,15 @@ impl SimNode {
         self.within(net, async |running| {
             drop(actix_rt::spawn(task(Arc::clone(running.node))))
         });
+    }
+
+    /// Whether its metric has counted a report that it could not store since the last call.
+    pub fn has_lost_report(&mut self) -> bool {
+        self.process.as_mut().is_some_and(|process| {
+            let metrics = &process.node.metrics.own;
+            let count = metrics.addon_messages_not_stored_total.get();
+            std::mem::replace(&mut process.reports_not_stored, count) < count
+        })
     }
 
     pub fn is_ready(&self) -> bool {

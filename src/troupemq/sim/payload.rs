@@ -55,6 +55,11 @@ pub fn split(payload: &[u8]) -> (String, &[u8]) {
     (String::from_utf8_lossy(label).into_owned(), padding)
 }
 
+/// The number of the message that has this payload.
+pub fn message_of(payload: &[u8]) -> Option<usize> {
+    split(payload).0.strip_prefix('m')?.parse().ok()
+}
+
 pub fn contains_padding(bytes: &[u8]) -> bool {
     bytes
         .windows(MARKER.len())

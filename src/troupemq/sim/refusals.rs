@@ -18,11 +18,6 @@ impl Refusals {
 
 impl Observer for Refusals {
     fn refused(&self, message: &Message) {
-        let (label, _) = payload::split(&message.payload);
-        self.0.lock().extend(
-            label
-                .strip_prefix('m')
-                .and_then(|number| number.parse::<usize>().ok()),
-        );
+        self.0.lock().extend(payload::message_of(&message.payload));
     }
 }

@@ -182,6 +182,22 @@ fn a_session_that_reconnects_first_still_gets_the_skipped_deletion() {
     assert_eq!(persistent, ["v/new deleted"]);
 }
 
+/// The guarantees name this loss.
+#[test]
+fn a_session_that_connects_after_the_snapshot_keeps_a_value_with_a_skipped_qos_0_deletion() {
+    let (mut world, home) = subscribed();
+    let away = client(&world, "values");
+    world.clients[away].leave(Ending::Disconnect, world.now_ms, &mut world.oracle);
+    world.clients[away].next_connect_ms = u64::MAX;
+    run_for(&mut world, 200);
+    let changes = [("v/new", AtLeastOnce, false), ("v/new", AtMostOnce, true)];
+    let mut world = skip((world, home), &changes);
+    world.recover_and_check();
+    assert_eq!(world.oracle.failure, None);
+    let what = "last values whose deletion their node skipped";
+    assert_eq!(world.oracle.coverage.count(what), 1);
+}
+
 /// No client has deleted the value, and the snapshot precedes the subscriber's connection.
 #[test]
 fn a_snapshot_causes_no_deletion_for_a_later_connection() {

@@ -396,6 +396,7 @@ impl World {
         self.oracle
             .trace
             .record(self.now_ms, format_args!("node {node} starts"));
+        self.oracle.state_loaded(node, self.now_ms);
         if self.plan.is_upgrade && self.steps > 0 {
             self.nodes[node].protocol.max = Protocol::default().max;
         }
@@ -446,17 +447,7 @@ impl World {
             if !self.nodes[node].is_paused(now_ms) {
                 self.nodes[node].turn(&net, STEP_MS, now_ms);
             }
-            for message in self.nodes[node].refusals.take() {
-                self.oracle.refused_by_node(node, message, now_ms);
-            }
-            for (key, removed) in self.nodes[node].removals.take() {
-                self.oracle.removed(key, removed);
-            }
-            if self.nodes[node].is_paused(now_ms) || self.nodes[node].is_stale() {
-                self.oracle.node_is_stale(node, now_ms);
-            } else {
-                self.oracle.node_serves(node, now_ms - STEP_MS);
-            }
+            self.observe(node);
         }
         if let Some(panic) = panics::take() {
             self.oracle.fail(format!("a task {panic}"));
@@ -472,6 +463,33 @@ impl World {
         if now_ms.is_multiple_of(1_000) {
             self.compare_replicas();
             self.check_payloads();
+        }
+    }
+
+    /// Passes what a node has done in its turn to the oracle.
+    fn observe(&mut self, index: usize) {
+        let (node, oracle, now_ms) = (&mut self.nodes[index], &mut self.oracle, self.now_ms);
+        for message in node.refusals.take() {
+            oracle.refused_by_node(index, message, now_ms);
+        }
+        for (key, removed) in node.removals.take() {
+            oracle.removed(key, removed);
+        }
+        if node.is_paused(now_ms) || node.is_stale() {
+            oracle.node_is_stale(index, now_ms);
+        } else {
+            oracle.node_serves(index, now_ms - STEP_MS);
+        }
+        if node.has_lost_report() {
+            oracle.report_not_stored(index, now_ms);
+        }
+        for loss in node.losses.take() {
+            oracle.lost_at_node(index, loss, now_ms);
+        }
+        let snapshots = node.disk.take_snapshot_count();
+        if snapshots > 0 {
+            oracle.coverage.add("snapshots installed", snapshots);
+            oracle.state_loaded(index, now_ms);
         }
     }
 
@@ -538,9 +556,6 @@ impl World {
             let groups = self.nodes[node].groups();
             self.check_terms(node, &groups);
             let node = &self.nodes[node];
-            self.oracle
-                .coverage
-                .add("snapshots installed", node.disk.take_snapshot_count());
             self.oracle
                 .coverage
                 .add("records repaired", node.disk.take_repair_count());

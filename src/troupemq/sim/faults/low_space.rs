@@ -55,7 +55,7 @@ impl World {
         let free_bytes = (reserve_bytes + spare_bytes).saturating_sub(1);
         self.nodes[node].disk.fill_until(free_bytes);
         self.low_space.node = Some(node);
-        self.oracle.space_taken(spare_bytes == 0, self.now_ms);
+        self.oracle.space_taken(spare_bytes, self.now_ms);
     }
 
     pub(in crate::sim) fn free_space(&mut self) {

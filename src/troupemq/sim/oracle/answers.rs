@@ -26,11 +26,9 @@ impl Answers {
     ) -> Result<u64, String> {
         let mut compared = 0;
         for stored in retained {
-            let (label, _) = payload::split(&stored.payload);
-            let number = label.strip_prefix('m').and_then(|it| it.parse().ok());
             // A message that is sent again is retained again.
-            let Some((number, published)) = number
-                .and_then(|number: usize| Some((number, messages.get(number)?)))
+            let Some((number, published)) = payload::message_of(&stored.payload)
+                .and_then(|number| Some((number, messages.get(number)?)))
                 .filter(|(_, published)| published.sends == 1)
             else {
                 continue;

@@ -3,14 +3,16 @@
 //! topic and QoS, and no message is queued twice.
 //!
 //! A clean session is owed the same for as long as its connection lives, unless the loss is
-//! reported on `$dropped`.
+//! reported on `$dropped`, or its report could not be stored.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::mqtt::QoS;
 
+use super::super::coverage::Coverage;
 use super::super::workload::Profile;
 use super::expired::Expiries;
+use super::unreported::Unreported;
 use super::{Published, matches};
 
 /// The messages that a session has received.
@@ -275,21 +277,20 @@ impl Deliveries {
         Ok(())
     }
 
-    /// Checks that clean sessions missed nothing, and returns the number of messages they were
-    /// owed.
+    /// Checks that clean sessions missed nothing.
     pub(super) fn clean_sessions_at_rest(
         &self,
         messages: &[Published],
         profiles: &[Profile],
-        expiries: &Expiries,
-    ) -> Result<u64, String> {
+        (expiries, unreported): (&Expiries, &Unreported),
+        coverage: &mut Coverage,
+    ) -> Result<(), String> {
         let live = self
             .sessions
             .iter()
             .enumerate()
             .filter(|(client, _)| !self.persistent[*client]);
         let live = live.map(|(client, session)| (client, session, true));
-        let mut owed = 0;
         for (client, session, is_live) in live.chain(
             self.ended
                 .iter()
@@ -314,19 +315,23 @@ impl Deliveries {
                 {
                     continue;
                 }
-                owed += 1;
-                if !session.seen.contains_key(&message)
-                    && !self.dropped.contains(&(message, profile.id.clone()))
-                    && !expiries.is_reported(message, &profile.id)
+                coverage.hit("messages owed to clean sessions");
+                if session.seen.contains_key(&message)
+                    || self.is_dropped(message, &profile.id)
+                    || expiries.is_reported(message, &profile.id)
                 {
+                    continue;
+                }
+                if !unreported.has(message, &profile.id) {
                     let what = never_delivered(message, published, profiles, client);
                     return Err(format!(
                         "{what}, whose clean session lived on, and the loss was not reported"
                     ));
                 }
+                coverage.hit("losses whose report could not be stored");
             }
         }
-        Ok(owed)
+        Ok(())
     }
 }
 

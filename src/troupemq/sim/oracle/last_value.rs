@@ -4,92 +4,136 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::matches;
-use crate::mqtt::Message;
+use super::{Published, matches};
+use crate::mqtt::packet::Publish;
+use crate::mqtt::{Message, QoS};
+use crate::sim::coverage::Coverage;
 use crate::sim::payload;
 use crate::sim::workload::Profile;
 
-/// What each client has seen on its present connection.
 #[derive(Default)]
-pub(super) struct LastValues(BTreeMap<usize, Seen>);
+pub(super) struct LastValues {
+    /// What each client has seen on its present connection.
+    seen: BTreeMap<usize, Seen>,
+    /// When each node last loaded a state without applying its entries, at a start or from a
+    /// snapshot.
+    loaded_ms: BTreeMap<usize, u64>,
+    /// The QoS 0 messages that were not retained for lack of room.
+    unretained: BTreeSet<usize>,
+}
 
 #[derive(Default)]
 struct Seen {
     /// It is owed all matching topics. A resumed session is owed those that it has heard of since.
     has_subscribed: bool,
-    /// The label of each topic's last payload.
-    labels: BTreeMap<String, String>,
-    /// The labels of QoS 0 messages that the disk reserve may have kept from being retained.
-    unretained: BTreeSet<String>,
+    /// For a resumed session, the time before which its node may have skipped deletions.
+    skipped_ms: u64,
+    values: BTreeMap<String, Value>,
+}
+
+/// The last message of a topic.
+struct Value {
+    label: String,
+    /// `None` for a Will or a deletion.
+    message: Option<usize>,
+    qos: QoS,
 }
 
 impl LastValues {
-    pub(super) fn subscribed(&mut self, client: usize) {
-        self.0.entry(client).or_default().has_subscribed = true;
+    pub(super) fn state_loaded(&mut self, node: usize, now_ms: u64) {
+        self.loaded_ms.insert(node, now_ms);
     }
 
-    pub(super) fn delivered(&mut self, client: usize, topic: &str, label: &str) {
-        if !topic.starts_with('$') {
-            self.0
-                .entry(client)
-                .or_default()
-                .labels
-                .insert(topic.to_owned(), label.to_owned());
+    pub(super) fn resumed(&mut self, client: usize, node: usize) {
+        let loaded_ms = self.loaded_ms.get(&node).copied().unwrap_or(0);
+        self.seen.entry(client).or_default().skipped_ms = loaded_ms;
+    }
+
+    pub(super) fn subscribed(&mut self, client: usize) {
+        self.seen.entry(client).or_default().has_subscribed = true;
+    }
+
+    pub(super) fn delivered(&mut self, client: usize, publish: &Publish, label: &str) {
+        if !publish.topic.starts_with('$') {
+            let value = Value {
+                label: label.to_owned(),
+                message: payload::message_of(&publish.payload),
+                qos: publish.qos,
+            };
+            let seen = self.seen.entry(client).or_default();
+            seen.values.insert(publish.topic.to_string(), value);
         }
     }
 
     /// Such a message is newer than the stored one, so no correction replaces it.
-    pub(super) fn may_be_unretained(&mut self, client: usize, label: &str) {
-        let seen = self.0.entry(client).or_default();
-        seen.unretained.insert(label.to_owned());
+    pub(super) fn not_retained(&mut self, message: usize) {
+        self.unretained.insert(message);
     }
 
     pub(super) fn left(&mut self, client: usize) {
-        self.0.remove(&client);
+        self.seen.remove(&client);
     }
 
-    /// Returns the number of values that it has compared. `deleted` are the topics that have had a
-    /// deletion.
     pub(super) fn at_rest(
         &self,
-        profiles: &[Profile],
+        (messages, profiles): (&[Published], &[Profile]),
         retained: &[Arc<Message>],
-        mut deleted: BTreeSet<&str>,
-    ) -> Result<u64, String> {
-        let mut compared = 0;
-        for message in retained {
-            let topic = &*message.topic;
-            deleted.remove(topic);
-            let (label, _) = payload::split(&message.payload);
-            for (client, seen) in &self.0 {
+        coverage: &mut Coverage,
+    ) -> Result<(), String> {
+        let deletions = messages.iter().filter(|it| it.is_deletion);
+        let deleted = deletions.map(|it| (it.topic.as_str(), String::new()));
+        let stored = (retained.iter()).map(|it| (&*it.topic, payload::split(&it.payload).0));
+        // A stored value replaces the empty label of a deletion.
+        let mut labels = BTreeMap::new();
+        labels.extend(deleted.chain(stored));
+        for (topic, label) in &labels {
+            for (client, seen) in &self.seen {
                 let Profile { id, filters, .. } = &profiles[*client];
-                let last = seen.labels.get(topic);
-                let is_owed = (seen.has_subscribed || last.is_some())
-                    && last.is_none_or(|last| !seen.unretained.contains(last))
-                    && filters.iter().any(|(filter, _)| matches(filter, topic));
-                if is_owed && last != Some(&label) {
+                let Some(last) = seen.values.get(*topic) else {
+                    let is_wanted = filters.iter().any(|(filter, _)| matches(filter, topic));
+                    if seen.has_subscribed && is_wanted && !label.is_empty() {
+                        return Err(format!(
+                            "{id} is left with nothing on {topic}, which retains {label}"
+                        ));
+                    }
+                    continue;
+                };
+                coverage.hit(if last.label == *label {
+                    "last values compared"
+                } else if last.message.is_some_and(|it| self.unretained.contains(&it)) {
+                    "last values that had no room to be retained"
+                } else if label.is_empty() && seen.may_miss_deletion(last, messages) {
+                    "last values whose deletion their node skipped"
+                } else {
                     return Err(format!(
-                        "{id} is left with {last:?} on {topic}, which retains {label}"
+                        "{id} is left with {:?} on {topic}, which retains {label:?}",
+                        last.label
                     ));
-                }
-                compared += u64::from(is_owed);
+                });
             }
         }
-        for (client, seen) in &self.0 {
-            for (topic, last) in seen
-                .labels
-                .iter()
-                .filter(|(topic, _)| deleted.contains(topic.as_str()))
-            {
-                if !last.is_empty() && !seen.unretained.contains(last) {
-                    let id = &profiles[*client].id;
-                    return Err(format!(
-                        "{id} is left with {last} on {topic}, whose value is deleted"
-                    ));
-                }
-                compared += 1;
-            }
-        }
-        Ok(compared)
+        Ok(())
+    }
+}
+
+impl Seen {
+    /// Whether the value came from the session's queue, and only a QoS 0 deletion can have followed
+    /// it, which the node may have skipped before this connection.
+    fn may_miss_deletion(&self, value: &Value, messages: &[Published]) -> bool {
+        let Some(number) = value.message.filter(|_| value.qos != QoS::AtMostOnce) else {
+            return false;
+        };
+        let published = &messages[number];
+        let mut deletions = (messages.iter().enumerate())
+            .filter(|(_, it)| it.is_deletion && it.topic == published.topic);
+        let is_queued_later = |(_, it): (usize, &Published)| {
+            it.acked_ms.is_some() && published.acked_ms.is_some_and(|at| at < it.first_sent_ms)
+        };
+        !deletions.clone().any(is_queued_later)
+            && deletions.any(|(later, it)| {
+                it.qos == QoS::AtMostOnce
+                    && it.first_sent_ms < self.skipped_ms
+                    && (later > number || it.publisher != published.publisher)
+            })
     }
 }

@@ -23,6 +23,7 @@ mod responsiveness;
 mod retained;
 mod room;
 mod tenants;
+mod unreported;
 mod will;
 
 use std::collections::BTreeSet;
@@ -35,6 +36,7 @@ use crate::signal::DropReason;
 use crate::signal::removal::RemovalReason;
 
 use super::coverage::Coverage;
+use super::losses::Loss;
 use super::payload;
 use super::plan::Plan;
 use super::removals::{RemovalKey, Removed};
@@ -59,6 +61,7 @@ pub use responsiveness::Request;
 use responsiveness::Responsiveness;
 use retained::Retained;
 use room::Room;
+use unreported::Unreported;
 use will::Wills;
 
 /// How a connection ended, as its client sees it.
@@ -124,6 +127,7 @@ pub struct Oracle {
     lifecycles: Lifecycles,
     presences: Presences,
     room: Room,
+    unreported: Unreported,
     graces: Graces,
     backpressure: Backpressure,
     /// `None` unless a slow node or zone is the only fault.
@@ -157,6 +161,7 @@ impl Oracle {
             lifecycles: Lifecycles::new(&profiles),
             presences: Presences::default(),
             room: Room::default(),
+            unreported: Unreported::new(nodes),
             backpressure: Backpressure::default(),
             responsiveness: None,
             profiles,
@@ -249,6 +254,39 @@ impl Oracle {
         self.deliveries.refused(message);
     }
 
+    /// Records that a node's metric has counted a report that it could not store.
+    pub fn report_not_stored(&mut self, node: usize, now_ms: u64) {
+        self.trace
+            .record(now_ms, format_args!("node {node} cannot store a report"));
+        self.unreported.counted(node, now_ms);
+    }
+
+    pub fn lost_at_node(&mut self, node: usize, loss: Loss, now_ms: u64) {
+        self.trace
+            .record(now_ms, format_args!("node {node} has raised {loss:?}"));
+        match loss {
+            Loss::Undelivered(message, receiver) => self.unreported.raised(
+                (node, self.stale_ms[node]),
+                (message, &self.messages[message]),
+                receiver,
+                &self.room,
+            ),
+            Loss::Unretained(message) => {
+                let published = &self.messages[message];
+                if published.qos == QoS::AtMostOnce
+                    && self.room.may_refuse(published.first_sent_ms, now_ms)
+                {
+                    self.last_values.not_retained(message);
+                }
+            }
+        }
+    }
+
+    /// Records that a node has started, or has installed a snapshot.
+    pub fn state_loaded(&mut self, node: usize, now_ms: u64) {
+        self.last_values.state_loaded(node, now_ms);
+    }
+
     fn check_refusal(&mut self, message: usize) {
         if self.refused.contains(&message) && self.arrived.contains(&message) {
             self.fail(format!("m{message} was refused with 0x97, but delivered"));
@@ -269,7 +307,7 @@ impl Oracle {
 
     pub fn connected(
         &mut self,
-        client: usize,
+        (client, node): (usize, usize),
         will: Option<usize>,
         present: bool,
         expected: bool,
@@ -299,6 +337,9 @@ impl Oracle {
             }
             self.deliveries.session_ended(client);
             self.presences.session_ended(client);
+        }
+        if present {
+            self.last_values.resumed(client, node);
         }
         self.lifecycles.connected(client);
         self.wills.connected(will);
@@ -434,9 +475,9 @@ impl Oracle {
         self.lifetimes.clock_stepped(now_ms);
     }
 
-    /// Records that other files have taken most of a volume's free space.
-    pub fn space_taken(&mut self, is_at_reserve: bool, now_ms: u64) {
-        self.room.taken(is_at_reserve, now_ms);
+    /// Records that other files leave only `spare_bytes` of a volume above its reserve.
+    pub fn space_taken(&mut self, spare_bytes: u64, now_ms: u64) {
+        self.room.taken(spare_bytes, now_ms);
     }
 
     pub fn space_freed(&mut self, now_ms: u64) {
@@ -489,7 +530,7 @@ impl Oracle {
     ) {
         self.coverage.hit("messages delivered");
         let (label, padding) = payload::split(&publish.payload);
-        self.last_values.delivered(client, &publish.topic, &label);
+        self.last_values.delivered(client, publish, &label);
         let parsed = label
             .split_at_checked(1)
             .map(|(kind, number)| (kind, number.parse::<usize>()));
@@ -527,14 +568,6 @@ impl Oracle {
                 } else if publish.topic.starts_with("$dropped/") {
                     self.dropped(publish, message, now_ms)
                 } else {
-                    let published = &self.messages[message];
-                    if published.qos == QoS::AtMostOnce
-                        && published.retain
-                        && !publish.retain
-                        && self.room.may_be_at_reserve(published.first_sent_ms, now_ms)
-                    {
-                        self.last_values.may_be_unretained(client, &label);
-                    }
                     self.arrived.insert(message);
                     self.check_refusal(message);
                     self.message_delivered(client, node, publish, message, packet_id, now_ms)
@@ -790,11 +823,9 @@ impl Oracle {
             Ok(compared) => self.coverage.add("values compared with answers", compared),
             Err(what) => self.fail(what),
         }
-        let deletions = self.messages.iter().filter(|it| it.is_deletion);
-        let deleted = deletions.map(|it| it.topic.as_str()).collect();
-        match self.last_values.at_rest(&self.profiles, retained, deleted) {
-            Ok(compared) => self.coverage.add("last values compared", compared),
-            Err(what) => self.fail(what),
+        let run = (&self.messages[..], &self.profiles[..]);
+        if let Err(what) = self.last_values.at_rest(run, retained, &mut self.coverage) {
+            self.fail(what);
         }
     }
 
@@ -823,13 +854,12 @@ impl Oracle {
                 self.plan.may_have_dropped(run_ms),
             )
             .and_then(|()| {
-                let owed = self.deliveries.clean_sessions_at_rest(
+                self.deliveries.clean_sessions_at_rest(
                     &self.messages,
                     &self.profiles,
-                    &self.expiries,
-                )?;
-                self.coverage.add("messages owed to clean sessions", owed);
-                Ok(())
+                    (&self.expiries, &self.unreported),
+                    &mut self.coverage,
+                )
             })
             .and_then(|()| {
                 for reason in RemovalReason::ALL {
@@ -877,3 +907,6 @@ fn matches(filter: &str, topic: &str) -> bool {
     }
     levels.next().is_none()
 }
+
+#[cfg(test)]
+mod exceptions_test;

@@ -1,12 +1,16 @@
 //! When the cluster may have been short of room, and when it was free of other faults.
 
+use crate::sim::plan::MIB;
+
+/// The working space of a node can take this much above its reserve.
+const NEAR_RESERVE_BYTES: u64 = MIB;
 /// A healthy cluster reacts to a change of its free space within this time.
 pub(super) const REACTION_MS: u64 = 3_000;
 
 #[derive(Default)]
 pub(super) struct Room {
     /// Each period lasts until the nodes must know that the space is free again. The flag is set if
-    /// a volume was at its reserve.
+    /// messages may have been refused.
     short_ms: Vec<(u64, u64, bool)>,
     /// When the space of the last period was freed.
     freed_ms: Option<u64>,
@@ -17,10 +21,11 @@ pub(super) struct Room {
 }
 
 impl Room {
-    pub(super) fn taken(&mut self, is_at_reserve: bool, now_ms: u64) {
+    pub(super) fn taken(&mut self, spare_bytes: u64, now_ms: u64) {
         self.end_period(now_ms);
-        self.short_ms.push((now_ms, u64::MAX, is_at_reserve));
-        self.at_reserve_ms = is_at_reserve.then_some(now_ms);
+        let may_refuse = spare_bytes <= NEAR_RESERVE_BYTES;
+        self.short_ms.push((now_ms, u64::MAX, may_refuse));
+        self.at_reserve_ms = (spare_bytes == 0).then_some(now_ms);
     }
 
     pub(super) fn freed(&mut self, now_ms: u64) {
@@ -48,13 +53,13 @@ impl Room {
         self.flags_between(from_ms, to_ms).next().is_some()
     }
 
-    pub(super) fn may_be_at_reserve(&self, from_ms: u64, to_ms: u64) -> bool {
+    pub(super) fn may_refuse(&self, from_ms: u64, to_ms: u64) -> bool {
         self.flags_between(from_ms, to_ms).any(|is_set| is_set)
     }
 
     fn flags_between(&self, from_ms: u64, to_ms: u64) -> impl Iterator<Item = bool> {
         (self.short_ms.iter())
             .filter(move |(first_ms, last_ms, _)| *first_ms <= to_ms && from_ms <= *last_ms)
-            .map(|(.., is_at_reserve)| *is_at_reserve)
+            .map(|(.., may_refuse)| *may_refuse)
     }
 }

@@ -1,0 +1,48 @@
+//! Collects the losses that only one node knows, also if their reports reach no subscriber.
+
+use parking_lot::Mutex;
+
+use super::payload;
+use crate::actor::context::observers::Observer;
+use crate::signal::shortage::Shortage;
+use crate::signal::{Receiver, Signal};
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Loss {
+    /// The message was dropped or has expired for the client with this id.
+    Undelivered(usize, String),
+    /// The message was not retained for lack of disk space or memory.
+    Unretained(usize),
+}
+
+#[derive(Default)]
+pub struct Losses(Mutex<Vec<Loss>>);
+
+impl Losses {
+    /// The losses whose reports the node has stored or given up since the last call.
+    pub fn take(&self) -> Vec<Loss> {
+        std::mem::take(&mut self.0.lock())
+    }
+}
+
+impl Observer for Losses {
+    fn local_signal(&self, signal: &Signal) {
+        self.0.lock().extend(loss_of(signal));
+    }
+}
+
+fn loss_of(signal: &Signal) -> Option<Loss> {
+    let (message, receiver, shortage) = match signal {
+        Signal::Dropped(it) => (&it.message, &it.receiver, Shortage::of(it)),
+        Signal::Expired(it) => (&it.message, &it.receiver, None),
+        Signal::Lifecycle(_) | Signal::Dead(_) => return None,
+    };
+    let message = payload::message_of(&message.payload)?;
+    match receiver {
+        Receiver::Client(client) => Some(Loss::Undelivered(message, client.to_string())),
+        Receiver::Consumer(name) if name == Receiver::RETAINED && shortage.is_some() => {
+            Some(Loss::Unretained(message))
+        }
+        _ => None,
+    }
+}
