@@ -1,4 +1,4 @@
-//! Admission to the cluster's memory for what operators store.
+//! Admission to the cluster's memory and disks for what operators store.
 
 use std::time::Duration;
 
@@ -6,27 +6,36 @@ use tokio::time::Instant;
 use troupemq_cluster::Cluster;
 use troupemq_server::actor::context::ServerContext;
 use troupemq_server::actor::flow::disk_budget::Charge;
-use troupemq_server::actor::flow::memory_room::{MemoryStatus, Need};
+use troupemq_server::actor::memory::charge::{Cost, Lack, SAMPLE_INTERVAL};
+use troupemq_server::actor::memory::state::{MemoryStatus, Need};
 
-/// The interval of the memory samples.
-const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 const WAIT_MAX: Duration = Duration::from_secs(15);
 
-/// Charges `bytes`, or returns `None` if they must be refused. Keep the charge until they are
-/// stored.
+/// Like `ServerContext::charge`. A bulk job can spend this node's share of the memory between two
+/// samples, so it waits while the cluster has room.
 ///
-/// A bulk job can spend this node's share between two samples, so it waits while the cluster has
-/// room. A restore also waits at the reserve, because its own write buffers are freed soon.
-pub(crate) async fn charge(node: &ServerContext, need: Need, bytes: u64) -> Option<Charge> {
-    let room = node.memory_room();
+/// A restore or an import also waits at the reserve, because its own write buffers are freed soon.
+/// Its items stay on every node, so each must be above its reserve.
+pub(crate) async fn charge(node: &ServerContext, cost: Cost) -> Result<Charge, Lack> {
+    let memory = node.memory_room();
+    let is_bulk = cost.need() == Some(Need::Spare);
+    let has_room = || cost.need().is_some_and(|need| memory.has_room(need));
     let started = Instant::now();
-    while started.elapsed() < WAIT_MAX && (matches!(need, Need::Restore) || room.has_room(need)) {
-        if let Some(charge) = room.try_admit(need, bytes) {
-            return Some(charge);
+    loop {
+        let charge = if is_bulk && !memory.all_have_spare_memory() {
+            Err(Lack::ItemMemory)
+        } else {
+            node.try_charge(cost)
+        };
+        if matches!(charge, Ok(_) | Err(Lack::Disk)) {
+            return charge;
         }
-        tokio::time::sleep(RETRY_INTERVAL).await;
+        if started.elapsed() >= WAIT_MAX || !(is_bulk || has_room()) {
+            node.metrics.memory.refusals_total.inc();
+            return charge;
+        }
+        tokio::time::sleep(SAMPLE_INTERVAL).await;
     }
-    room.admit(need, bytes)
 }
 
 /// The name and status of each member that reports its memory.

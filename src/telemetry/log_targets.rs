@@ -158,6 +158,13 @@ const MOVED_TO_ADMIN: &[(&str, &str)] = &[
     ("http::rest", "troupemq_admin::rest"),
 ];
 
+/// Paths below `troupemq_server::actor::` at commit d861e295, and the targets that their log events
+/// have now.
+const MOVED_IN_ACTOR: &[(&str, &str)] = &[(
+    "control::memory_monitor",
+    "troupemq_server::actor::memory::monitor",
+)];
+
 /// Appends a directive for each current target of each directive that has an earlier one.
 pub(crate) fn translate(filter: &str) -> String {
     let mut filter = translate_below(filter, "troupemq::", MOVED);
@@ -166,6 +173,7 @@ pub(crate) fn translate(filter: &str) -> String {
         filter = translate_below(&filter, "troupemq_", MOVED_TO_ADMIN);
     }
     let filter = translate_below(&filter, "troupemq_storage::", MOVED_IN_STORAGE);
+    let filter = translate_below(&filter, "troupemq_server::actor::", MOVED_IN_ACTOR);
     translate_below(&filter, "troupemq_server::actor::client::", MOVED_IN_CLIENT)
 }
 

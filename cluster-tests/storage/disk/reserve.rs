@@ -7,8 +7,8 @@ use tokio::task::JoinSet;
 use troupemq_mqtt::{QoS, ReasonCode};
 
 use super::volume::Volume;
-use super::{MIB, create_session, drain, payload};
-use crate::harness::client::{Client, Options, publish};
+use super::{MIB, consumer, create_session, drain, payload};
+use crate::harness::client::{Client, ConnectError, Options, publish};
 use crate::harness::config::Config;
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
@@ -265,6 +265,57 @@ async fn one_full_node_makes_all_refuse_stored_messages_only_until_it_has_space_
     wait_for_code(address, "probe", ReasonCode::QuotaExceeded).await;
     trio.nodes[2].kill();
     wait_for_code(address, "probe", ReasonCode::NoMatchingSubscribers).await;
+}
+
+#[tokio::test]
+async fn deep_in_the_reserve_new_sessions_are_refused_and_a_retained_file_waits() {
+    let _permit = acquire(Weight::Node);
+    let mut node = Node::new(Config::default());
+    let Some(volume) = Volume::mount(&node, 64) else {
+        return;
+    };
+    node.start();
+    create_session(node.mqtt(), "device").await;
+    let mut publisher = Client::connect(node.mqtt(), &Options::v5("publisher")).await;
+    let image = payload(0, 4 * MIB);
+    let codes = [
+        publisher
+            .publish_retained("firmware", &image, QoS::AtLeastOnce)
+            .await,
+        publisher
+            .publish("device", b"queued", QoS::AtLeastOnce)
+            .await,
+    ];
+    assert!(!codes.iter().any(|code| code.is_error()));
+
+    volume.fill_except(3 * MIB);
+    wait_for_code(node.mqtt(), "probe", ReasonCode::QuotaExceeded).await;
+    let refused = Client::try_connect(node.mqtt(), &consumer("new")).await;
+    let Err(ConnectError::Refused(refusal)) = refused else {
+        panic!("a new session is admitted");
+    };
+    assert!(
+        refusal
+            .properties
+            .reason_string
+            .unwrap()
+            .contains("disk reserve")
+    );
+    let mut device = Client::connect(node.mqtt(), &consumer("device")).await;
+    assert_eq!(device.text().await, "queued");
+    device.disconnect().await;
+    let mut device = Client::connect(node.mqtt(), &consumer("device").clean_start(true)).await;
+    assert!(
+        !device
+            .subscribe("firmware", QoS::AtLeastOnce)
+            .await
+            .is_error()
+    );
+    device.nothing().await;
+
+    volume.remove_filler();
+    assert!(device.message().await.payload == image);
+    assert!(!node.stderr().contains("ERROR"), "{}", node.stderr());
 }
 
 #[tokio::test]

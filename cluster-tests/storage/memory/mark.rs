@@ -34,7 +34,7 @@ pub(super) async fn connect(address: SocketAddr, options: &Options) -> Option<Cl
     }
 }
 
-fn counted(node: &Node, kind: &str) -> u64 {
+pub(super) fn counted(node: &Node, kind: &str) -> u64 {
     node.metric(&format!("troupemq_memory_counted_bytes{{kind=\"{kind}\"}}")) as u64
 }
 
@@ -56,6 +56,23 @@ pub(super) async fn fill(node: &Node, publisher: &mut Client, bytes: usize) -> u
         }
     }
     panic!("the node is not full after {count} messages");
+}
+
+/// Takes the node's memory until a sixteenth is free, as another process would.
+pub(super) fn occupy_reserve(node: &Node) -> Vec<std::fs::File> {
+    let bytes = |name: &str| node.metric(&format!("troupemq_memory_{name}_bytes")) as u64;
+    let end = bytes("limit") / 16 * 15;
+    let mut ballast = Vec::new();
+    while bytes("used") < end {
+        let used = bytes("used");
+        // In steps, because the kernel meanwhile takes the program's pages from the group.
+        let step = (end.saturating_sub(used) / 4 * 3).max(2 * MIB);
+        ballast.push(node.memory_limit().occupy(step));
+        wait::until("the node measures the ballast", SOON, || {
+            (bytes("used") > used + step / 4).then_some(())
+        });
+    }
+    ballast
 }
 
 /// A device connects, subscribes, replaces its retained state, publishes and receives.
@@ -134,6 +151,57 @@ async fn the_mark_refuses_new_items_with_their_cause_and_one_setting_moves_it() 
         known_devices_work(&node).await;
         assert_eq!(connect(node.mqtt(), &new).await.is_some(), has_room);
     }
+}
+
+#[tokio::test]
+async fn at_the_mark_a_replaced_worker_learns_that_a_clean_session_gets_the_backlog() {
+    let _permit = acquire(Weight::Node);
+    let node = Node::ready(Config {
+        more: mark("512KiB"),
+        ..Config::default()
+    });
+    let worker = |id| Options::v5(id).expiry(3_600);
+    let filters = ["$share/ingest/readings"];
+    let old = Client::subscribed(node.mqtt(), &worker("ingest-7f9c"), &filters).await;
+    old.disconnect().await;
+    let mut publisher = Client::connect(node.mqtt(), &Options::v5("publisher")).await;
+    fill(&node, &mut publisher, 16_000).await;
+    for number in 0..100 {
+        let reading = number.to_string();
+        let code = publisher.publish("readings", reading.as_bytes(), AtLeastOnce);
+        assert!(!code.await.is_error());
+    }
+
+    let Err(ConnectError::Refused(refusal)) =
+        Client::try_connect(node.mqtt(), &worker("ingest-b41d")).await
+    else {
+        panic!("a new persistent session is admitted");
+    };
+    let reason = refusal.properties.reason_string.unwrap();
+    assert!(reason.contains("needs no persistent session"), "{reason}");
+    let mut new = Client::subscribed(node.mqtt(), &Options::v5("ingest-b41d"), &filters).await;
+    for number in 0..100 {
+        assert_eq!(new.text().await, number.to_string());
+    }
+}
+
+#[tokio::test]
+async fn with_the_mark_off_a_node_within_its_reserve_refuses_nothing() {
+    let _permit = acquire(Weight::Node);
+    let mut node = Node::new(Config {
+        more: mark("off"),
+        ..Config::default()
+    });
+    if !node.limit_memory(320 * MIB) {
+        return;
+    }
+    node.start();
+    let _ballast = occupy_reserve(&node);
+    known_devices_work(&node).await;
+    assert_eq!(
+        [FULL, "troupemq_memory_refusals_total"].map(|name| node.metric(name)),
+        [0.0; 2]
+    );
 }
 
 #[tokio::test]

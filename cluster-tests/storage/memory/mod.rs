@@ -1,6 +1,7 @@
 //! Nodes whose stored state and connections approach their memory limit.
 
 mod abandoned;
+mod abandoned_queues;
 mod ageing;
 mod broadcasts;
 mod buffers;
@@ -8,6 +9,8 @@ mod cgroup_v2;
 mod cluster_abandoned;
 mod cluster_mark;
 mod cluster_return;
+mod cluster_short_node;
+mod cluster_uploads;
 mod downloads;
 mod mark;
 mod operator;

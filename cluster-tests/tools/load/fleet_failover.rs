@@ -150,10 +150,12 @@ fn survives_each_fault(weight: Weight, fleet: Fleet) {
         .for_each(|result| fleet.assert_complete(result));
 }
 
-/// Runs a small fleet on a running cluster that has no other connections.
-pub fn survives_a_kill_and_a_rolling_restart(trio: &mut Trio) {
+/// Runs a small fleet on a running cluster that has no other connections. The faults begin after
+/// `first`.
+pub fn survives_a_kill_and_a_rolling_restart(trio: &mut Trio, first: impl FnOnce(&Trio)) {
     let fleet = Fleet { rate: 75, ..SMALL };
     fleet.assert_complete(&fleet.run(trio, |trio| {
+        first(trio);
         fleet.inflict(Fault::Kill, trio);
         fleet.inflict(Fault::RollingRestart, trio);
     }));

@@ -163,9 +163,8 @@ async fn restore_records(
     };
     let was_present = job.read(access::SHARD, compare)?;
     if was_present.contains(&false) {
-        let _charge = job.charge_disks(bytes).await?;
         let memory_bytes = bytes + records.len() * AccessTable::bytes_of_record(0);
-        let _memory = job.charge_memory(memory_bytes as u64).await?;
+        let _charge = job.charge(memory_bytes as u64, bytes).await?;
         job.submit(
             access::SHARD,
             &AccessCommand::Insert(records.to_vec()).into(),

@@ -147,10 +147,8 @@ impl ChannelImport {
             .iter()
             .filter(|(kind, ..)| *kind == ItemKind::Channel)
             .count();
-        let _charge = job.charge_disks(bytes).await?;
-        let _memory = job
-            .charge_memory(bytes as u64 + channels as u64 * CHANNEL_BYTES)
-            .await?;
+        let memory_bytes = bytes as u64 + channels as u64 * CHANNEL_BYTES;
+        let _charge = job.charge(memory_bytes, bytes).await?;
         // A message that overtook a failed one would stay ahead of it after a second restore.
         let sequence = Arc::new(PublishSequence::default());
         let submit = |(shard, command): (ShardId, ChannelCommand)| {

@@ -11,8 +11,8 @@ use tokio_util::sync::CancellationToken;
 use troupemq_cluster::{Cluster, SubmitError};
 use troupemq_core::replica::{Command, Outcome, ShardId, State};
 use troupemq_server::actor::ServerContext;
-use troupemq_server::actor::flow::disk_budget::{Charge, Retention};
-use troupemq_server::actor::flow::memory_room::Need;
+use troupemq_server::actor::flow::disk_budget::Charge;
+use troupemq_server::actor::memory::charge::{Cost, Lack};
 
 use super::error::BackupError;
 use super::model::{BackupPhase, ItemKind};
@@ -22,8 +22,6 @@ use crate::memory;
 /// How long a job waits for a leader, for disk space or for the replicas.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
-/// Until garbage is collected, a message is on disk this many times.
-const DISK_WRITES: u64 = 4;
 
 /// How far a job has come.
 #[derive(Debug)]
@@ -161,28 +159,21 @@ impl Job {
         Ok(())
     }
 
-    /// Waits until all nodes have disk space for messages of this size. Keep the charge until they
-    /// are stored.
-    pub(super) async fn charge_disks(&self, bytes: usize) -> Result<Charge, BackupError> {
+    /// Waits until all nodes have room for items whose records take `record_bytes`. Keep the charge
+    /// until they are stored.
+    pub(super) async fn charge(
+        &self,
+        memory_bytes: u64,
+        record_bytes: usize,
+    ) -> Result<Charge, BackupError> {
         let retries = Retries::start();
         loop {
-            if let Some(charge) = self
-                .node
-                .disk
-                .admit(Retention::Stored, bytes as u64 * DISK_WRITES)
-            {
-                return Ok(charge);
+            match memory::charge(&self.node, Cost::bulk(memory_bytes, record_bytes)).await {
+                Ok(charge) => return Ok(charge),
+                Err(Lack::Disk) => retries.pause(BackupError::DiskFull("a node")).await?,
+                Err(_) => return Err(BackupError::MemoryFull),
             }
-            retries.pause(BackupError::DiskFull("a node")).await?;
         }
-    }
-
-    /// Like `charge_disks`, for memory. A restore may pass the mark, so that the backup of a full
-    /// cluster fits into an equal one.
-    pub(super) async fn charge_memory(&self, bytes: u64) -> Result<Charge, BackupError> {
-        memory::charge(&self.node, Need::Restore, bytes)
-            .await
-            .ok_or(BackupError::MemoryFull)
     }
 
     /// Runs a future, unless the node stops first.

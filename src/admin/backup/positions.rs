@@ -153,7 +153,7 @@ pub(super) async fn restore(
             Verdict::LeftOut(LeftOutReason::Superseded)
         });
     }
-    let _memory = job.charge_memory(footprint::CHANNEL_GROUP_BYTES).await?;
+    let _charge = job.charge(footprint::CHANNEL_GROUP_BYTES, 0).await?;
     let reason = match job.submit(shard, &command.into(), false).await? {
         Outcome::Channel(ChannelOutcome::Refused(Refusal::NotFound)) => {
             LeftOutReason::ChannelDeleted

@@ -733,9 +733,8 @@ impl<S: Source> Restorer<'_, S> {
         }
         let job = self.job;
         let limits = &self.job.node.settings.queue;
-        let _charge = job.charge_disks(bytes).await?;
-        let _memory = job
-            .charge_memory(steps.iter().map(memory_bytes).sum())
+        let _charge = job
+            .charge(steps.iter().map(memory_bytes).sum(), bytes)
             .await?;
         let everywhere = steps
             .iter()

@@ -47,7 +47,8 @@ use troupemq_cluster::Cluster;
 use troupemq_core::replica::{Command, NodeId, ShardId, State};
 use troupemq_server::actor::context::ServerContext;
 use troupemq_server::actor::flow::disk_budget::Charge;
-use troupemq_server::actor::flow::memory_room::{Need, REFUSAL};
+use troupemq_server::actor::memory::charge::Cost;
+use troupemq_server::actor::memory::state::Need;
 use troupemq_server::internal_client::InternalClient;
 use troupemq_telemetry::event_log::{EventLogFiles, Files};
 
@@ -251,10 +252,10 @@ impl Admin {
     }
 
     /// Keep the charge until the item is stored.
-    async fn charge_memory(&self, need: Need, bytes: u64) -> Result<Charge, ApiError> {
-        memory::charge(&self.node, need, bytes)
+    async fn charge(&self, need: Need, bytes: u64) -> Result<Charge, ApiError> {
+        memory::charge(&self.node, Cost::item(need, bytes))
             .await
-            .ok_or_else(|| ApiError::conflict(format_args!("Nothing was stored: {REFUSAL}")))
+            .map_err(|lack| ApiError::conflict(format_args!("Nothing was stored: {}", lack.text())))
     }
 
     /// Reads a local replica. `read` holds the shard's lock, so it must be short.

@@ -8,7 +8,8 @@ use bytes::Bytes;
 use bytestring::ByteString;
 use troupemq_mqtt::{Message, QoS, topic_name};
 use troupemq_server::actor::context::bridged_topics::BridgedTopics;
-use troupemq_server::actor::flow::memory_room::{Need, REFUSAL};
+use troupemq_server::actor::memory::charge::Lack;
+use troupemq_server::actor::memory::state::Need;
 use troupemq_server::consumer::{self, PublishError};
 use troupemq_session::SessionSettings;
 
@@ -50,7 +51,8 @@ fn refusal(error: PublishError, is_memory_full: bool) -> ApiError {
             ApiError::invalid(format_args!("The message is invalid: {why}"))
         }
         PublishError::QuotaExceeded if is_memory_full => ApiError::conflict(format_args!(
-            "The message was refused at a storage limit, and {REFUSAL}"
+            "The message was refused at a storage limit, and {}",
+            Lack::ItemMemory.text()
         )),
         PublishError::QuotaExceeded => {
             ApiError::conflict(format_args!("The message was refused: {error}"))

@@ -10,7 +10,7 @@ use troupemq_core::replica::command::SubscriptionRecord;
 use troupemq_core::replica::{Command, ConnectionRef, Outcome, State, footprint};
 use troupemq_mqtt::packet::{RetainHandling, SubscriptionOptions};
 use troupemq_mqtt::{QoS, SubscriptionFilter, topic_filter};
-use troupemq_server::actor::flow::memory_room::Need;
+use troupemq_server::actor::memory::state::Need;
 use troupemq_session::authorization::Decision;
 use troupemq_session::kubemq;
 
@@ -123,7 +123,7 @@ impl Admin {
             None
         } else {
             let bytes = footprint::subscription_bytes(&filter);
-            Some(self.charge_memory(Need::Growth, bytes).await?)
+            Some(self.charge(Need::Growth, bytes).await?)
         };
         let options = SubscriptionOptions {
             qos,

@@ -186,7 +186,8 @@ impl ShardClock {
     }
 
     /// The shard's time now, if this node has measured it.
-    pub(crate) fn measured_ms(&self) -> Option<u64> {
+    #[doc(hidden)]
+    pub fn measured_ms(&self) -> Option<u64> {
         let estimate = self.estimate.lock();
         let offset = estimate.latest.and(estimate.earliest)?;
         u64::try_from(offset.saturating_add(Reading::now().monotonic_ms)).ok()

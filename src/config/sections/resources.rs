@@ -12,7 +12,7 @@ const KIB: u64 = 1024;
 const MIB: u64 = 1024 * KIB;
 const QUEUE_BYTES_DEFAULT: u64 = 1024 * MIB;
 
-const MARK_VALUES: &str = "a percentage from 1% to 100%, or a size of at least 64KiB";
+const MARK_VALUES: &str = "a percentage from 1% to 100%, a size of at least 64KiB, or off";
 
 /// The counted memory at which a cluster refuses new items.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -20,6 +20,8 @@ const MARK_VALUES: &str = "a percentage from 1% to 100%, or a size of at least 6
 pub enum MemoryMark {
     Percent(u8),
     Bytes(u64),
+    /// The node refuses nothing for lack of memory.
+    Off,
 }
 
 impl MemoryMark {
@@ -30,10 +32,14 @@ impl MemoryMark {
         match self {
             Self::Percent(percent) => limit_bytes.saturating_mul(percent.into()) / 100,
             Self::Bytes(bytes) => bytes.min(limit_bytes),
+            Self::Off => limit_bytes,
         }
     }
 
     fn parse(text: &str) -> Option<Self> {
+        if text.eq_ignore_ascii_case("off") {
+            return Some(Self::Off);
+        }
         match text.strip_suffix('%') {
             Some(number) => {
                 let percent = number.trim_end().parse().ok()?;
@@ -147,7 +153,8 @@ impl CustomSection for ResourceSettings {
             Rule::text(
                 "memory-mark",
                 "The memory that stored data and connections may take before the cluster refuses new persistent sessions, \
-                 retained topics, users and channels. A percentage refers to the cgroup limit, or to the machine's memory.",
+                 retained topics, users and channels. A percentage refers to the cgroup limit, or to the machine's memory. \
+                 With `off`, the node causes no refusal for memory, and can be killed instead.",
             )
             .format(MARK_VALUES)
             .default(format!("{}%", MemoryMark::DEFAULT_PERCENT)),
@@ -246,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn the_mark_is_a_percentage_or_a_size() {
+    fn the_mark_is_a_percentage_a_size_or_off() {
         let element = |text| format!("<memory-mark>{text}</memory-mark>");
         for (text, mib) in [
             ("75%", 750),
@@ -255,6 +262,9 @@ mod tests {
             ("2GiB", 1000),
         ] {
             assert_eq!(read(&element(text)).memory_mark.of(1000 * MIB), mib * MIB);
+        }
+        for text in ["off", "OFF"] {
+            assert_eq!(read(&element(text)).memory_mark, MemoryMark::Off);
         }
         for text in ["75", "0.75", "0%", "101%", "half"] {
             let errors = load(&element(text)).err().unwrap().to_string();

@@ -1,5 +1,7 @@
 //! The connected members of a shared subscription, kept up to date so that no message lists them.
 
+use std::sync::OnceLock;
+
 use super::affinity;
 use super::table::Member;
 
@@ -10,6 +12,8 @@ pub struct ConnectedMembers {
     members: Vec<Member>,
     /// The `affinity::hash` of each member's client id.
     hashes: Vec<u64>,
+    /// When a caller first found no member.
+    empty_since_ms: OnceLock<u64>,
 }
 
 impl ConnectedMembers {
@@ -22,8 +26,15 @@ impl ConnectedMembers {
         self.members.iter().zip(self.hashes.iter().copied())
     }
 
+    /// For how long the calls have found no member. `None` if there is one.
+    pub fn empty_for_ms(&self, now_ms: u64) -> Option<u64> {
+        let since_ms = || *self.empty_since_ms.get_or_init(|| now_ms);
+        (self.members.is_empty()).then(|| now_ms.saturating_sub(since_ms()))
+    }
+
     /// Adds or replaces a member.
     pub(super) fn insert(&mut self, member: Member) {
+        self.empty_since_ms.take();
         match self.position(&member.route.client) {
             Ok(at) => self.members[at] = member,
             Err(at) => {

@@ -30,6 +30,7 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 use troupemq_config::settings::TlsSettings;
 use troupemq_server::actor::context::ServerContext;
+use troupemq_server::actor::memory::buffers::Share;
 use troupemq_server::caller::Callers;
 use troupemq_server::listener::open_files::FileBudget;
 use troupemq_server::listener::socket::bind_shared;
@@ -43,8 +44,6 @@ pub use settings::SseSettings;
 
 /// The service's name in health details, and in File RBAC's `listener-names`.
 const NAME: &str = "sse";
-/// The messages that wait for streams may take this part of the memory budget.
-const BUDGET_PARTS: u64 = 16;
 /// Applies if `handshake-timeout` is 0.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(60);
 
@@ -93,7 +92,7 @@ pub fn start(
     let router = Arc::new(Router::new(
         settings,
         metrics,
-        node.resources().budget_share(BUDGET_PARTS),
+        node.resources().share(Share::SseStreams),
         Arc::clone(&node.memory().buffers),
     ));
     let feed = feed::run(

@@ -3,8 +3,9 @@
 //! There is one arbiter per core. A connection stays on one arbiter, which runs its client actor
 //! and its queue actor. The arbiter's hub passes them messages from other arbiters and nodes.
 //!
-//! The folders are layers, and each imports only from earlier ones: `mailbox`, `flow`, `findings`,
-//! `auth`, `context`, `publish`, `worker`, `shared`, `client`, `control`.
+//! The folders are layers, and each imports only from earlier ones: `memory/buffers`,
+//! `mailbox`, `flow`, `findings`, `memory/state`, `auth`, `context`, the rest of `memory`, `publish`,
+//! `worker`, `shared`, `client`, `control`.
 
 pub mod auth;
 pub mod client;
@@ -16,6 +17,8 @@ pub mod findings;
 mod fixture;
 pub mod flow;
 pub mod mailbox;
+#[doc(hidden)]
+pub mod memory;
 pub mod publish;
 pub mod shared;
 pub mod worker;

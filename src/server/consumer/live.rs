@@ -15,10 +15,13 @@ use parking_lot::Mutex;
 use crate::actor::context::ServerContext;
 use crate::actor::context::live::{LIVE_ARBITER, LiveEnd, LiveLimits, LiveQueue, options_for};
 use crate::actor::mailbox::clock;
+use crate::actor::memory::charge::Cost;
+use crate::actor::memory::state::Need;
 use crate::cluster::Cluster;
 use crate::internal_client::InternalClient;
 use crate::mqtt::{Message, SubscriptionFilter};
 use crate::replica::command::{SubscriptionRecord, TakeOver};
+use crate::replica::footprint::subscription_bytes;
 use crate::replica::{Command, ConnectCommand, ConnectionRef, Outcome, ShardId, consumer};
 
 /// Why a live subscription was not made.
@@ -56,6 +59,13 @@ impl Session {
         filter: &SubscriptionFilter,
     ) -> Shared<BoxFuture<'static, bool>> {
         let wanted = self.filters.entry(filter.clone()).or_insert_with(|| {
+            // Like the first filters of a clean session.
+            let Ok(charge) = node.charge(Cost::item(Need::Work, subscription_bytes(filter))) else {
+                return Wanted {
+                    subscribers: 0,
+                    in_effect: std::future::ready(false).boxed().shared(),
+                };
+            };
             let (shard, client) = session_of(cluster);
             let subscriptions = vec![SubscriptionRecord {
                 filter: filter.clone(),
@@ -72,6 +82,7 @@ impl Session {
             );
             let node = Arc::clone(node);
             let in_effect = outcome.map(move |outcome| {
+                drop(charge);
                 if matches!(outcome, Ok(Outcome::Refused(_))) {
                     node.live.interrupt(Some(connection.connection));
                 }

@@ -9,6 +9,7 @@ use super::aside::Aside;
 use super::durable::{self, ConsumerSpec, submit};
 use super::sink::{DeliveryId, Item};
 use crate::actor::context::ServerContext;
+use crate::actor::memory::buffers::Share;
 use crate::actor::worker::fetch::{self, Fetched};
 use crate::cluster::{Cluster, SubmitError};
 use crate::mqtt::Message;
@@ -54,7 +55,9 @@ impl<'a> Reader<'a> {
             client: consumer::client_id(&spec.name),
             queue: format!("{cluster_id}/{}/{epoch}", spec.name).into(),
             messages_max: spec.batch_messages_max.max(1),
-            bytes_max: spec.batch_bytes_max.min(node.resources().budget_share(32)),
+            bytes_max: spec
+                .batch_bytes_max
+                .min(node.resources().share(Share::ConnectorBatch)),
             after: 0,
             items: Vec::new(),
             bytes: 0,

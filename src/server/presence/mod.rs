@@ -17,13 +17,12 @@ pub(crate) use watchers::Watchers;
 
 use crate::actor::context::ServerContext;
 use crate::actor::mailbox::clock;
+use crate::actor::memory::buffers::Share;
 use crate::mqtt::Message;
 use crate::replica::ShardId;
 use crate::replica::presence_read::Status;
 use crate::signal::presence_topic::{Clients, clients_of};
 
-/// The ended sessions of all shards may take this part of the memory budget.
-const BUDGET_PARTS: u64 = 16;
 /// The limit for one shard. A subscriber that was away gets all of them.
 const ENDED_BYTES_MAX: usize = 16 << 20;
 
@@ -33,7 +32,7 @@ pub(crate) fn ended_bytes_max(node: &ServerContext) -> Option<usize> {
     let is_read = node.presence.is_enabled
         && (node.routing.has_presence_filters() || !node.knows_subscriptions());
     let shards = || usize::from(node.shard_count().max(1));
-    is_read.then(|| (node.resources().budget_share(BUDGET_PARTS) / shards()).min(ENDED_BYTES_MAX))
+    is_read.then(|| (node.resources().share(Share::EndedSessions) / shards()).min(ENDED_BYTES_MAX))
 }
 
 /// The clients that a filter selects, if this node serves presence.

@@ -140,6 +140,13 @@ impl HealthSource for NodeHealth {
             what: what.to_owned(),
             since_ms: self.started_ms,
         });
+        let waiting = waiting.or_else(|| {
+            Some(Waiting {
+                what: "free memory; it refuses new clients, which the other nodes have room for"
+                    .to_owned(),
+                since_ms: self.node.memory_room().unready_since_ms()?,
+            })
+        });
         MqttHealth { listeners, waiting }
     }
 

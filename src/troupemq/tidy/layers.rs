@@ -2,12 +2,15 @@
 
 use super::source::{self, Source};
 
-/// Lowest first. Modules in one layer may import each other.
+/// Lowest first. Modules in one layer may import each other. A subfolder can be in a lower layer
+/// than the rest of its folder.
 const ACTOR: &[&str] = &[
+    "memory/buffers",
     "mailbox",
-    "flow findings",
+    "flow findings memory/state",
     "auth",
     "context",
+    "memory",
     "publish",
     "worker",
     "shared",
@@ -176,19 +179,30 @@ fn the_admin_service_imports_only_the_types_of_the_rest_api() {
 
 fn check(folder: &str, prefix: &str, layers: &[&str], below: &[&str]) {
     let layer = |name: &str| {
-        layers
-            .iter()
-            .position(|layer| layer.split(' ').any(|module| module == name))
+        layers.iter().position(|layer| {
+            layer
+                .split(' ')
+                .any(|module| module.replace('/', "_") == name)
+        })
     };
+    let modules = layers.iter().flat_map(|layer| layer.split(' '));
+    let subfolders: Vec<&str> = modules.filter(|module| module.contains('/')).collect();
     let mut wrong = Vec::new();
     for Source { path, lines } in source::production(folder) {
         let inside = path.strip_prefix(folder).unwrap().with_extension("");
         let modules: Vec<&str> = inside.iter().map(|part| part.to_str().unwrap()).collect();
-        let own = layer(modules[0]).unwrap_or_else(|| panic!("{} is in no layer", path.display()));
+        let own = layer(&modules[..modules.len().min(2)].join("_"))
+            .or(layer(modules[0]))
+            .unwrap_or_else(|| panic!("{} is in no layer", path.display()));
         if own == layers.len() - 1 {
             continue;
         }
         let code: String = lines.iter().map(|(_, line)| line.as_str()).collect();
+        // A visibility is no import.
+        let mut code = code.replace("pub(in crate::", "pub(in ");
+        for subfolder in &subfolders {
+            code = code.replace(&subfolder.replace('/', "::"), &subfolder.replace('/', "_"));
+        }
         let to_top = "super::".repeat(modules.iter().filter(|&&module| module != "mod").count());
         for name in [prefix, &to_top]
             .iter()

@@ -1,5 +1,5 @@
 //! The state grows until the cluster refuses more. The full cluster goes through failures, the
-//! operator makes room, and a fleet runs on what remains.
+//! operator makes room, and a fleet runs while the cluster fills again.
 
 use std::collections::HashSet;
 use std::net::SocketAddr;
@@ -12,17 +12,18 @@ use super::Scale;
 use super::load::{self, Round};
 use super::nodes::{self, WITHIN};
 use crate::cluster::upgrade::lasting;
-use crate::harness::client::{Client, ConnectError};
+use crate::harness::client::{Client, ConnectError, Options, user_property};
 use crate::harness::config::SHARDS;
 use crate::harness::hashes::shard_of;
 use crate::harness::kit::RETAINED;
 use crate::harness::memory_limit::MIB;
 use crate::harness::node::Node;
 use crate::harness::trio::Trio;
-use crate::harness::{SOON, wait};
+use crate::harness::{SOON, large, wait};
 use crate::tools::load::fleet_failover::survives_a_kill_and_a_rolling_restart;
 
 const ROUNDS: usize = 2;
+const FIRMWARE: &str = "firmware";
 
 pub(super) async fn is_refused_and_survives(scale: Scale) {
     let Some(mut trio) = nodes::start(scale, "") else {
@@ -47,7 +48,7 @@ pub(super) async fn is_refused_and_survives(scale: Scale) {
     load::leave_sessions(&trio, "deleted", deleted, devices).await;
     load::leave_sessions(&trio, "kept", sessions - deleted, devices).await;
     steps.done(&trio, &format!("stored {sessions} offline sessions"));
-    let documents = fill(&trio, scale).await;
+    let documents = fill(&trio, scale, "archive").await;
     let _connected = known_devices(&addresses, devices, true).await;
     assert_full(&trio).await;
     steps.done(&trio, &format!("full after {} documents", documents.len()));
@@ -98,10 +99,27 @@ pub(super) async fn is_refused_and_survives(scale: Scale) {
     let new = wait::until_async("a new session is admitted", SOON, connect).await;
     new.disconnect().await;
 
-    survives_a_kill_and_a_rolling_restart(&mut trio);
+    load::retain(&trio, &[FIRMWARE.to_owned()], b"none").await;
+    survives_a_kill_and_a_rolling_restart(&mut trio, |trio| {
+        let fill_again = async {
+            fill(trio, scale, "later").await;
+            download_firmware(trio, scale).await;
+            steps.done(trio, "devices downloaded firmware at the mark");
+            let broadcasts = broadcast_until_abandoned_queues_drop(trio).await;
+            steps.done(
+                trio,
+                &format!("abandoned queues drop after {broadcasts} broadcasts"),
+            );
+            assert_full(trio).await;
+        };
+        tokio::task::block_in_place(|| tokio::runtime::Handle::current().block_on(fill_again));
+    });
     let kept = nodes::abandoned(&trio.nodes[2], "--client-id kept-*");
     assert_eq!(kept, sessions - deleted);
-    steps.done(&trio, "a fleet passed a kill and a rolling restart");
+    steps.done(
+        &trio,
+        "a fleet passed a kill and a rolling restart at the mark",
+    );
 }
 
 /// The start of the current step.
@@ -159,14 +177,14 @@ async fn round_trip(client: &mut Client, topic: &str) {
 
 /// Retains large messages up to the mark, which takes less CPU than more sessions. Returns their
 /// topics.
-async fn fill(trio: &Trio, scale: Scale) -> Vec<String> {
+async fn fill(trio: &Trio, scale: Scale, prefix: &str) -> Vec<String> {
     const BATCH: usize = 30;
     let payload = load::document();
     let mut stored = Vec::new();
     let mut next = 0;
     wait::until_async("the cluster refuses at its mark", WITHIN, async || {
         let topics =
-            [0, 1, 2].map(|node| load::topics(&format!("archive/{node}"), next..next + BATCH));
+            [0, 1, 2].map(|node| load::topics(&format!("{prefix}/{node}"), next..next + BATCH));
         next += BATCH;
         // Each node has its own share of the room, and slows its publishers down near the mark.
         let through = |node: usize| load::try_retain(trio, node, &topics[node], &payload);
@@ -181,12 +199,62 @@ async fn fill(trio: &Trio, scale: Scale) -> Vec<String> {
     stored
 }
 
+/// Replaces the retained file, which known devices then fetch.
+async fn download_firmware(trio: &Trio, scale: Scale) {
+    let image = large::payload(scale.firmware_bytes);
+    // The documents that were just stored are still charged.
+    wait::until_async("the file is retained", WITHIN, async || {
+        load::try_retain(trio, 0, &[FIRMWARE.to_owned()], &image)
+            .await
+            .pop()
+    })
+    .await;
+    load::each(&trio.all_mqtt(), scale.devices / 4, |address, number| {
+        let image = image.clone();
+        async move {
+            let options = lasting(&format!("known-{number}"));
+            let mut device = load::subscribed(address, &options, &[FIRMWARE]).await;
+            device.patience = large::LONG;
+            // After a kill, an earlier command may come again.
+            while device.message().await.payload != image {}
+            device.disconnect().await;
+        }
+    })
+    .await;
+}
+
+/// Returns the number of broadcasts. A connected device gets each of them.
+async fn broadcast_until_abandoned_queues_drop(trio: &Trio) -> usize {
+    let topic = load::BROADCASTS;
+    let mut device = load::subscribed(trio.mqtt(0), &lasting("known-0"), &[topic]).await;
+    let reports = format!("$dropped/{topic}");
+    let mut watcher = load::subscribed(trio.mqtt(0), &Options::v5("watcher"), &[&reports]).await;
+    let mut count = 0;
+    let report = loop {
+        round_trip(&mut device, topic).await;
+        count += 1;
+        if let Ok(report) = watcher.try_message(Duration::from_millis(1)).await {
+            break report;
+        }
+    };
+    assert_eq!(
+        user_property(&report, "hmq-drop-reason"),
+        Some("Memory Full")
+    );
+    watcher.reset();
+    for _ in 0..20 {
+        round_trip(&mut device, topic).await;
+    }
+    device.disconnect().await;
+    count
+}
+
 async fn assert_full(trio: &Trio) {
     for node in &trio.nodes {
         wait::until("the node reports that it is full", SOON, || {
             (nodes::metrics(node)["troupemq_memory_full"] == 1.0).then_some(())
         });
-        match Client::try_connect(node.mqtt(), &lasting("new"))
+        match Client::try_connect(node.mqtt(), &lasting("refused"))
             .await
             .err()
         {

@@ -16,6 +16,8 @@ use crate::harness::trio::Trio;
 
 const BUSY: [ReasonCode; 2] = [ReasonCode::ServerUnavailable, ReasonCode::ServerBusy];
 const RECONNECT_PAUSE: Duration = Duration::from_millis(500);
+pub const BROADCASTS: &str = "news";
+const BROADCAST_SESSIONS_MAX: usize = 10_000;
 const IN_FLIGHT: usize = 16;
 const DOCUMENT_BYTES: usize = 60_000;
 /// The large retained messages of one round. Four rounds fill a journal of the storage engine.
@@ -117,12 +119,14 @@ pub async fn retain(trio: &Trio, topics: &[String], payload: &[u8]) {
     );
 }
 
-/// Leaves offline sessions with one subscription each.
+/// Leaves offline sessions with one subscription each. The first also get the broadcasts.
 pub async fn leave_sessions(trio: &Trio, prefix: &'static str, count: usize, at_once: usize) {
     each(&trio.all_mqtt(), at_once, |address, first| async move {
         for number in (first..count).step_by(at_once) {
             let id = format!("{prefix}-{number:07}");
-            let client = subscribed(address, &lasting(&id), &[&format!("commands/{id}")]).await;
+            let filters = [&format!("commands/{id}"), BROADCASTS];
+            let filters = &filters[..=usize::from(number < BROADCAST_SESSIONS_MAX)];
+            let client = subscribed(address, &lasting(&id), filters).await;
             // A reset frees the port at once.
             client.reset();
         }

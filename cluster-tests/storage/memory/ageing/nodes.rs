@@ -8,6 +8,7 @@ use serde_json::Value;
 
 use super::Scale;
 use crate::admin::rest::api::Api;
+use crate::harness::config::GRACE_PERIOD;
 use crate::harness::node::Node;
 use crate::harness::trio::{Trio, alive};
 use crate::harness::{http, program, script, wait};
@@ -21,6 +22,8 @@ pub(super) fn start(scale: Scale, mqtt: &str) -> Option<Trio> {
     for node in &mut trio.nodes {
         let files = node.config.files.as_mut().expect("the node's files");
         files.config = files.config.replace("</mqtt>", &format!("{mqtt}</mqtt>"));
+        let grace_period = format!("<grace-period>{}</grace-period>", scale.grace_s);
+        files.config = files.config.replace(GRACE_PERIOD, &grace_period);
     }
     trio.limit_memory(scale.limit_bytes).then(|| {
         trio.start_all();

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use troupemq_server::actor::context::ServerContext;
-use troupemq_server::actor::flow::memory_room::Level;
+use troupemq_server::actor::memory::state::Level;
 use utoipa::ToSchema;
 
 use crate::memory;

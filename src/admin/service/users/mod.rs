@@ -12,7 +12,7 @@ use std::sync::Arc;
 use bytestring::ByteString;
 use troupemq_core::replica::access::{AccessCommand, AccessTable, SHARD};
 use troupemq_core::replica::{Outcome, State};
-use troupemq_server::actor::flow::memory_room::Need;
+use troupemq_server::actor::memory::state::Need;
 use troupemq_session::auth::built_in::{BuiltInUsers, ROLE, USER, UserRecord};
 
 pub(crate) use import::{FILE_BYTES_MAX, ImportOptions};
@@ -153,7 +153,7 @@ impl Admin {
                 .as_deref()
                 .and_then(|text| growth(kind, name, present.as_deref(), text))
             {
-                Some((need, bytes)) => Some(self.charge_memory(need, bytes as u64).await?),
+                Some((need, bytes)) => Some(self.charge(need, bytes as u64).await?),
                 None => None,
             };
             let expected = present.as_deref().map(ByteString::from);

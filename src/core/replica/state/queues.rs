@@ -62,6 +62,16 @@ impl State {
         (!is_full).then_some(session.queue.entries.len())
     }
 
+    /// For how long a session has been offline at `now_ms` in shard time, or at the last entry if that
+    /// is later. It is 0 for any other client.
+    #[doc(hidden)]
+    pub fn offline_ms(&self, client: &str, now_ms: u64) -> u64 {
+        let offline =
+            (self.sessions.table.stored(client)).filter(|it| it.session.connection.is_none());
+        let now_ms = now_ms.max(self.head.last_at_ms);
+        offline.map_or(0, |it| now_ms.saturating_sub(it.lifetime.changed_ms))
+    }
+
     /// Like `growing_len`, for a shared subscription.
     #[doc(hidden)]
     pub fn group_growing_len(&self, group: &GroupId) -> Option<usize> {

@@ -4,7 +4,6 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use futures_util::future::join;
 use troupemq_cluster::PublishSequence;
 use troupemq_core::replica::ShardId;
 use troupemq_core::replica::channel::{
@@ -12,13 +11,11 @@ use troupemq_core::replica::channel::{
 };
 use troupemq_core::replica::footprint::{CHANNEL_BYTES, CHANNEL_ENTRY_BYTES};
 use troupemq_server::actor::flow::disk_budget::{Charge, Retention};
-use troupemq_server::actor::flow::memory_room::{Need, REFUSAL};
+use troupemq_server::actor::memory::charge::{Cost, Lack};
+use troupemq_server::actor::memory::state::Need;
 
 use super::{ChannelError, Channels, MESSAGE_BYTES_CEILING, Result};
 
-/// Until garbage is collected, a message is in the journal and in a table of both the log and the
-/// state.
-const WRITES: u64 = 4;
 /// The disk space and memory of a message, without its content.
 const OVERHEAD_BYTES: usize = 256;
 /// One of this many parts of the size limit is kept for what a response adds to a message:
@@ -79,7 +76,7 @@ impl Channels {
         })? {
             return Err(ChannelError::TooManyChannels(max));
         }
-        let charge = self.admit_memory(Need::New, CHANNEL_BYTES)?;
+        let charge = self.charge(Cost::item(Need::New, CHANNEL_BYTES))?;
         Ok((shard, in_shard_max, Some(charge)))
     }
 
@@ -113,7 +110,6 @@ impl Channels {
             return Err(ChannelError::MessageTooLarge { bytes, max });
         }
         let (shard, channels_max, new_channel) = self.admit_channel(key)?;
-        let entry = self.admit_memory(Need::Backlog, CHANNEL_ENTRY_BYTES)?;
         let shard = via.unwrap_or(shard);
         let (storing, charge) = self.admit_bytes(bytes + OVERHEAD_BYTES)?;
         let submitted = self.submit(shard, command(Arc::new(content), channels_max), sequence);
@@ -124,7 +120,7 @@ impl Channels {
             let at_ms =
                 at_ms.saturating_add_signed(storing.channels.skew_ms(shard).saturating_neg());
             drop((storing, new_channel));
-            join(charge.finish(), entry.finish()).await;
+            charge.finish().await;
             Ok((sequence, at_ms))
         })
     }
@@ -145,18 +141,19 @@ impl Channels {
         if before > node.memory().storing.max() {
             return Err(ChannelError::Overloaded);
         }
-        let Some(charge) = node.disk.admit(Retention::Stored, bytes as u64 * WRITES) else {
-            node.metrics.disk.refused_messages_total.inc();
-            return Err(ChannelError::StorageFull(
-                "a node has reached its disk reserve",
-            ));
-        };
-        Ok((storing, charge))
+        let entry = Some((Need::Growth, CHANNEL_ENTRY_BYTES));
+        let cost = Cost::message(bytes, 1, Retention::Stored).with_entries(0, entry);
+        Ok((storing, self.charge(cost)?))
     }
 
     /// Keep the charge until the item is stored.
-    pub(in crate::patterns) fn admit_memory(&self, need: Need, bytes: u64) -> Result<Charge> {
-        let charge = self.0.node.memory_room().admit(need, bytes);
-        charge.ok_or(ChannelError::StorageFull(REFUSAL))
+    pub(in crate::patterns) fn charge(&self, cost: Cost) -> Result<Charge> {
+        let node = &self.0.node;
+        node.charge(cost).map_err(|lack| {
+            if lack == Lack::Disk && cost.need().is_none() {
+                node.metrics.disk.refused_messages_total.inc();
+            }
+            ChannelError::StorageFull(lack.text())
+        })
     }
 }

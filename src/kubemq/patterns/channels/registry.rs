@@ -9,7 +9,7 @@ use troupemq_core::replica::ShardId;
 use troupemq_core::replica::channel::{
     ChannelCommand, ChannelKey, ChannelSummary, Pattern, Traffic,
 };
-use troupemq_server::actor::flow::memory_room::Need;
+use troupemq_server::actor::memory::state::Need;
 
 use super::{ChannelError, Channels, Result, name};
 

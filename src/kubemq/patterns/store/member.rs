@@ -10,7 +10,8 @@ use troupemq_core::replica::channel::{
     HolderId, Start,
 };
 use troupemq_core::replica::footprint::CHANNEL_GROUP_BYTES;
-use troupemq_server::actor::flow::memory_room::Need;
+use troupemq_server::actor::memory::charge::Cost;
+use troupemq_server::actor::memory::state::Need;
 use troupemq_telemetry::{RateLimited, warn_limited};
 
 use super::confirmation::Confirmation;
@@ -106,7 +107,7 @@ impl Member {
             .is_none()
             .then(|| {
                 self.channels
-                    .admit_memory(Need::Growth, CHANNEL_GROUP_BYTES)
+                    .charge(Cost::item(Need::Growth, CHANNEL_GROUP_BYTES))
             })
             .transpose()?;
         let join = DurableCommand::Join {

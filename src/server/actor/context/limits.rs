@@ -10,12 +10,12 @@ use super::memory::Memory;
 use super::recent_wills::RecentWills;
 use super::resources::Resources;
 use super::{NodeSettings, ServerContext};
-use crate::actor::flow::broadcasts::Broadcasts;
 use crate::actor::flow::excess_room::RoomSamples;
-use crate::actor::flow::memory_room::MemoryRoom;
 use crate::actor::flow::receiver_window::{ReceiverWindows, Usage};
 use crate::actor::flow::tenant_pending::TenantPending;
 use crate::actor::mailbox::inbox::InboxPressure;
+use crate::actor::memory::state::MemoryAdmission;
+use crate::actor::memory::state::transit::TransitLimit;
 use crate::cluster::Cluster;
 use crate::mqtt::GroupId;
 use crate::telemetry::Metrics;
@@ -32,9 +32,10 @@ pub(crate) const FETCHES_MAX: usize = 4;
 pub(crate) struct NodeLimits {
     resources: Resources,
     memory: Memory,
-    memory_room: MemoryRoom,
+    memory_room: MemoryAdmission,
     pub(crate) excess_room: RoomSamples,
-    pub(crate) broadcasts: Arc<Broadcasts>,
+    pub(crate) broadcasts: Arc<TransitLimit>,
+    pub(crate) uploads: Arc<TransitLimit>,
     pub(crate) windows: ReceiverWindows,
     pub(crate) tenant_pending: TenantPending,
     pub(crate) hub_pressure: Arc<InboxPressure>,
@@ -51,9 +52,10 @@ impl NodeLimits {
         Self {
             resources,
             memory: Memory::new(settings, &resources),
-            memory_room: MemoryRoom::new(metrics.memory.refusals_total.clone()),
+            memory_room: MemoryAdmission::new(metrics.memory.refusals_total.clone()),
             excess_room: RoomSamples::default(),
             broadcasts: Arc::default(),
+            uploads: Arc::default(),
             windows: ReceiverWindows::default(),
             tenant_pending: TenantPending::default(),
             hub_pressure: Arc::new(InboxPressure::new(resources.arbiter_share(HUB_ITEMS_MAX))),
@@ -84,7 +86,7 @@ impl ServerContext {
     }
 
     #[doc(hidden)]
-    pub fn memory_room(&self) -> &MemoryRoom {
+    pub fn memory_room(&self) -> &MemoryAdmission {
         &self.limits.memory_room
     }
 

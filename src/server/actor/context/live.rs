@@ -16,6 +16,7 @@ use parking_lot::{Mutex, RwLock};
 use super::ServerContext;
 use crate::actor::flow::sent_values::{SentValues, Value};
 use crate::actor::mailbox::clock;
+use crate::actor::memory::buffers::Share;
 use crate::mqtt::packet::{RetainHandling, SubscriptionOptions};
 use crate::mqtt::{Delivery, GroupId, Message, QoS, Source, SubscriptionFilter, SubscriptionIds};
 use crate::routing::{RouteState, Table};
@@ -23,8 +24,6 @@ use crate::signal::{DropReason, Receiver};
 
 /// The arbiter index in the number of the live session's connection.
 pub(crate) const LIVE_ARBITER: usize = 0xFF;
-/// The messages in all live queues may take this part of the memory budget.
-const BUDGET_PARTS: u64 = 8;
 
 /// What a full queue does with a further message. Each lost message is reported on `$dropped`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -322,7 +321,7 @@ impl ServerContext {
     pub(crate) fn deliver_live(&self, message: &Arc<Message>, group: Option<&GroupId>) {
         let live = &self.live;
         let (held, other_bytes) = live.hold(message);
-        let is_node_full = other_bytes > self.buffer_share(BUDGET_PARTS);
+        let is_node_full = other_bytes > self.buffer_limit(Share::LiveQueues);
         let queues = live.queues.read();
         let push = |id: &ByteString| {
             let Some(queue) = queues.get(id) else { return };

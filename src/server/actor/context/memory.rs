@@ -13,6 +13,7 @@ use super::{NodeSettings, ServerContext};
 use crate::actor::flow::payloads::PayloadHolders;
 use crate::actor::mailbox::buffer_room::BufferRoom;
 use crate::actor::mailbox::byte_budget::ByteBudget;
+use crate::actor::memory::buffers::Share;
 use crate::queue::ByteLimits;
 
 /// A queue is nearly full from this percentage of any of its limits.
@@ -58,7 +59,7 @@ impl Memory {
             queued_bytes_max: AtomicUsize::new(limits.node),
             hub_inboxes: ByteBudget::new(resources.hub_inboxes_bytes()),
             storing: ByteBudget::new(resources.storing_bytes()),
-            answers: ByteBudget::new(resources.answers_bytes()),
+            answers: ByteBudget::new(resources.share(Share::Answers)),
             queued_bytes: AtomicIsize::new(0),
             payloads: Mutex::default(),
             backlogs: Mutex::default(),
@@ -134,12 +135,9 @@ impl ServerContext {
             .limit_bytes(room.fit(resources.signals_bytes()));
     }
 
-    /// The present limit of a buffer that has one of `parts` equal parts of the memory budget.
-    #[doc(hidden)]
-    pub fn buffer_share(&self, parts: u64) -> usize {
-        self.memory()
-            .buffers
-            .fit(self.resources().budget_share(parts))
+    /// The present limit of a buffer that shrinks with the free memory.
+    pub(crate) fn buffer_limit(&self, share: Share) -> usize {
+        self.memory().buffers.fit(self.resources().share(share))
     }
 }
 

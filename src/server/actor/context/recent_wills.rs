@@ -13,6 +13,7 @@ use tokio::time::Instant;
 
 use super::ServerContext;
 use super::resources::Resources;
+use crate::actor::memory::buffers::Share;
 use crate::mqtt::{Message, QoS, topic_filter};
 use crate::replica::{Position, ShardId, State};
 use crate::telemetry::RateLimited;
@@ -72,7 +73,7 @@ impl RecentWills {
     pub(super) fn new(resources: &Resources) -> Self {
         Self {
             entries: Mutex::default(),
-            bytes_max: resources.budget_share(4).min(BYTES_MAX),
+            bytes_max: resources.share(Share::RecentWillsMax).min(BYTES_MAX),
             warnings: RateLimited::new(WARN_EVERY),
         }
     }

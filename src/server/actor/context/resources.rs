@@ -1,6 +1,6 @@
-//! The byte limits and threads of a node: `<resources>` with its defaults filled in, and the shares
-//! of the memory budget.
+//! The byte limits and threads of a node: `<resources>` with its defaults filled in.
 
+use crate::actor::memory::buffers::Share;
 use crate::config::{Backpressure, MemoryMark, ResourceSettings};
 use crate::telemetry::memory_limit_bytes;
 
@@ -73,7 +73,7 @@ impl Resources {
             stored_max_bytes: settings.stored_max_bytes,
             memory_queue_max_bytes: settings
                 .memory_queue_max_bytes
-                .unwrap_or((budget / 16).min(MEMORY_QUEUE_DEFAULT_MAX)),
+                .unwrap_or(Share::OneQueue.of(budget).min(MEMORY_QUEUE_DEFAULT_MAX)),
         }
     }
 
@@ -126,39 +126,35 @@ impl Resources {
         usize::try_from(self.memory_budget_bytes / parts.max(1)).unwrap_or(usize::MAX)
     }
 
+    /// The bytes of a share, while the whole budget is available.
+    #[doc(hidden)]
+    pub fn share(&self, share: Share) -> usize {
+        usize::try_from(share.of(self.memory_budget_bytes)).unwrap_or(usize::MAX)
+    }
+
     /// The share of all in-memory queues together.
     pub fn memory_queues_bytes(&self) -> usize {
-        self.budget_share(3)
+        self.share(Share::Queues)
     }
 
     /// The share of clients' messages that are not stored yet.
     pub fn storing_bytes(&self) -> usize {
-        self.budget_share(8)
+        self.share(Share::Storing)
     }
 
     /// The share of messages in signals that wait for the add-ons.
     pub fn signals_bytes(&self) -> usize {
-        self.budget_share(8)
+        self.share(Share::Signals)
     }
 
     /// The share of messages in the hubs' inboxes.
     pub fn hub_inboxes_bytes(&self) -> usize {
-        self.budget_share(32)
-    }
-
-    /// The share of the list of recent Wills.
-    pub(crate) fn recent_wills_bytes(&self) -> usize {
-        self.budget_share(8)
-    }
-
-    /// The share of the authorization service's cached answers.
-    pub(super) fn answers_bytes(&self) -> usize {
-        self.budget_share(24)
+        self.share(Share::HubInboxes)
     }
 
     /// The share of packets that are partly received.
     pub fn incomplete_packets_bytes(&self) -> usize {
-        self.budget_share(3)
+        self.share(Share::IncompletePackets)
     }
 }
 

@@ -4,8 +4,6 @@ pub mod cluster_events;
 pub mod drain;
 #[doc(hidden)]
 pub mod flush_times;
-#[doc(hidden)]
-pub mod memory_monitor;
 pub mod overload;
 mod peer_messages;
 #[doc(hidden)]

@@ -1,9 +1,8 @@
 //! One node's share of a resource that all nodes spend together, such as disk space or memory.
 //!
-//! All nodes store the same state, so the node with the least room decides. Each node reports its
-//! allowances, one for each kind of use, and may spend an equal share of the smallest. An item is
-//! charged before it is proposed, and the charge stays until the samples include it. So a burst
-//! between two samples cannot exceed an allowance.
+//! The nodes' reports give the cluster one allowance for each kind of use, and each node may spend an
+//! equal share of it. An item is charged before it is proposed, and the charge stays until the
+//! samples include it. So a burst between two samples cannot exceed an allowance.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,19 +10,20 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
-use super::broadcasts::Permit;
 use super::tenant_pending::TenantCharge;
+use crate::actor::memory::state::transit::Permit;
 use crate::replica::NodeId;
 
 /// A peer's report is ignored after this long. Peers repeat it every second.
 pub(super) const REPORT_LIFETIME_MS: u64 = 10_000;
 /// Samples for which a stored item stays charged, because followers store and report it later.
 pub(super) const CHARGED_SAMPLES: usize = 2;
+/// Publishers are slowed once one of this many parts of a share is in use.
+const SLOW_PARTS: u64 = 4;
 
 /// The shares of `KINDS` allowances, which follow from a report `R` of each node.
 #[derive(Debug)]
-pub(super) struct ClusterBudget<R, const KINDS: usize> {
-    allowances: fn(&R) -> [u64; KINDS],
+pub(crate) struct ClusterBudget<R, const KINDS: usize> {
     shares: [AtomicU64; KINDS],
     /// Bytes of admitted items that the samples may not include yet.
     charged: AtomicU64,
@@ -43,15 +43,14 @@ struct Samples<R> {
 }
 
 /// The charge for an admitted item. Drop it when the item is stored.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Charge {
-    own: Charged,
-    /// The item's charge in a second budget.
-    other: Option<Charged>,
+    /// One for each of two budgets.
+    parts: [Option<Charged>; 2],
     /// Much of the share is in use, so the publisher should be slowed.
     pub should_slow: bool,
     pub(crate) tenant: Option<Box<TenantCharge>>,
-    pub(crate) broadcast: Option<Box<Permit>>,
+    pub(crate) permit: Option<Box<Permit>>,
 }
 
 #[derive(Debug)]
@@ -73,17 +72,19 @@ impl Charge {
         }
     }
 
-    /// Makes a charge of a second budget last as long as this one.
-    #[doc(hidden)]
-    pub fn include(&mut self, mut charge: Self) {
-        debug_assert!(charge.other.is_none() && charge.tenant.is_none());
+    /// Makes another charge last as long as this one.
+    pub(crate) fn include(&mut self, charge: Self) {
+        debug_assert!(charge.tenant.is_none() && charge.permit.is_none());
         self.should_slow |= charge.should_slow;
-        match &mut self.other {
-            Some(other) => {
-                debug_assert!(Arc::ptr_eq(&other.completed, &charge.own.completed));
-                other.bytes += std::mem::take(&mut charge.own.bytes);
+        for mut part in charge.parts.into_iter().flatten() {
+            let is_its_place = |place: &&mut Option<Charged>| {
+                (place.as_ref()).is_none_or(|it| Arc::ptr_eq(&it.completed, &part.completed))
+            };
+            match self.parts.iter_mut().find(is_its_place) {
+                Some(Some(known)) => known.bytes += std::mem::take(&mut part.bytes),
+                Some(free) => *free = Some(part),
+                None => unreachable!("there are only the budgets for disk space and memory"),
             }
-            None => self.other = Some(charge.own),
         }
     }
 }
@@ -94,11 +95,10 @@ impl Drop for Charged {
     }
 }
 
-impl<R: Copy, const KINDS: usize> ClusterBudget<R, KINDS> {
+impl<R, const KINDS: usize> Default for ClusterBudget<R, KINDS> {
     /// Admits everything until the first sample.
-    pub(super) fn new(allowances: fn(&R) -> [u64; KINDS]) -> Self {
+    fn default() -> Self {
         Self {
-            allowances,
             shares: [const { AtomicU64::new(u64::MAX) }; KINDS],
             charged: AtomicU64::new(0),
             completed: Arc::default(),
@@ -109,47 +109,53 @@ impl<R: Copy, const KINDS: usize> ClusterBudget<R, KINDS> {
             }),
         }
     }
+}
 
-    pub(super) fn share(&self, kind: usize) -> u64 {
+impl<R: Copy, const KINDS: usize> ClusterBudget<R, KINDS> {
+    pub(crate) fn share(&self, kind: usize) -> u64 {
         self.shares[kind].load(Ordering::Relaxed)
     }
 
+    /// The bytes of this node that the samples may not include yet.
+    pub(crate) fn charged(&self) -> u64 {
+        self.charged.load(Ordering::Relaxed)
+    }
+
+    /// Whether so little of a share would be in use that no publisher is slowed.
+    pub(crate) fn is_ample(&self, kind: usize, bytes: u64) -> bool {
+        self.charged().saturating_add(bytes) <= self.share(kind) / SLOW_PARTS
+    }
+
     /// Charges `bytes` against the share of one kind. Returns `None` if they do not fit.
-    pub(super) fn admit(&self, kind: usize, bytes: u64) -> Option<Charge> {
+    pub(crate) fn admit(&self, kind: usize, bytes: u64) -> Option<Charge> {
         let share = self.share(kind);
-        self.admit_within(share, share / 4, bytes)
-    }
-
-    /// Like `admit`, but only while so little of the share is in use that no publisher is slowed.
-    pub(super) fn admit_if_ample(&self, kind: usize, bytes: u64) -> Option<Charge> {
-        let ample = self.share(kind) / 4;
-        self.admit_within(ample, ample, bytes)
-    }
-
-    fn admit_within(&self, max: u64, slow_above: u64, bytes: u64) -> Option<Charge> {
-        let add = |charged: u64| charged.checked_add(bytes).filter(|sum| *sum <= max);
+        let add = |charged: u64| charged.checked_add(bytes).filter(|sum| *sum <= share);
         let before = self
             .charged
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, add)
             .ok()?;
+        let completed = Arc::clone(&self.completed);
         Some(Charge {
-            own: Charged {
-                bytes,
-                completed: Arc::clone(&self.completed),
-            },
-            other: None,
-            should_slow: before > slow_above,
+            parts: [Some(Charged { bytes, completed }), None],
+            should_slow: before > share / SLOW_PARTS,
             tenant: None,
-            broadcast: None,
+            permit: None,
         })
     }
 
-    pub(super) fn set_peer_report(&self, peer: NodeId, report: R, mono_ms: u64) {
+    pub(crate) fn set_peer_report(&self, peer: NodeId, report: R, mono_ms: u64) {
         self.samples.lock().peers.insert(peer, (report, mono_ms));
     }
 
     /// Recomputes the shares from a new sample of this node. Only `live_peers` count.
-    pub(super) fn sample(&self, own: (NodeId, R), live_peers: &[NodeId], mono_ms: u64) {
+    /// `allowances` turns their reports into those of the cluster.
+    pub(crate) fn sample(
+        &self,
+        own: (NodeId, R),
+        live_peers: &[NodeId],
+        mono_ms: u64,
+        allowances: impl FnOnce(&[(NodeId, R)]) -> [u64; KINDS],
+    ) {
         let Samples {
             peers,
             current,
@@ -161,15 +167,9 @@ impl<R: Copy, const KINDS: usize> ClusterBudget<R, KINDS> {
             .filter_map(|peer| Some((*peer, peers.get(peer)?.0)));
         current.clear();
         current.extend(reported.chain([own]));
-        let mut smallest = [u64::MAX; KINDS];
-        for (_, report) in current.iter() {
-            for (smallest, allowance) in smallest.iter_mut().zip((self.allowances)(report)) {
-                *smallest = allowance.min(*smallest);
-            }
-        }
         let nodes = live_peers.len() as u64 + 1;
-        for (share, smallest) in self.shares.iter().zip(smallest) {
-            share.store(smallest / nodes, Ordering::Relaxed);
+        for (share, allowance) in self.shares.iter().zip(allowances(current)) {
+            share.store(allowance / nodes, Ordering::Relaxed);
         }
         let newest = self.completed.swap(0, Ordering::Relaxed);
         let oldest = std::mem::replace(&mut completed[0], newest);
@@ -178,7 +178,7 @@ impl<R: Copy, const KINDS: usize> ClusterBudget<R, KINDS> {
     }
 
     /// Reads the reports of the last sample. This node's is the last.
-    pub(super) fn with_reports<T>(&self, read: impl FnOnce(&[(NodeId, R)]) -> T) -> T {
+    pub(crate) fn with_reports<T>(&self, read: impl FnOnce(&[(NodeId, R)]) -> T) -> T {
         read(&self.samples.lock().current)
     }
 }

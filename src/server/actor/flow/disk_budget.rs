@@ -10,6 +10,8 @@ use crate::replica::NodeId;
 pub use super::cluster_budget::Charge;
 
 const HEADROOM_BYTES_MAX: u64 = 1 << 30;
+/// The allowances are those of each `Retention`, and then the one up to the middle of the reserve.
+const WITHIN_RESERVE: usize = Retention::Transient as usize + 1;
 
 /// The bytes that the whole cluster may still write to one node's disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,35 +47,30 @@ pub struct Headroom {
     pub stop_below_bytes: u64,
 }
 
-/// This node's share of the cluster's disk space.
-#[derive(Debug)]
+/// This node's share of the cluster's disk space. It admits everything until the first sample.
+#[derive(Debug, Default)]
 pub struct DiskBudget {
-    budget: ClusterBudget<Allowance, 2>,
+    budget: ClusterBudget<Allowance, { WITHIN_RESERVE + 1 }>,
     /// The part of an allowance that is within the disk reserve.
     reserved_bytes: AtomicU64,
     is_absent: AtomicBool,
     headroom: watch::Sender<Headroom>,
 }
 
-impl Default for DiskBudget {
-    /// Admits everything until the first sample.
-    fn default() -> Self {
-        Self {
-            // In the order of the variants of `Retention`.
-            budget: ClusterBudget::new(|it: &Allowance| {
-                [it.stored_bytes, it.transient_bytes.max(it.stored_bytes)]
-            }),
-            reserved_bytes: AtomicU64::new(0),
-            is_absent: AtomicBool::new(false),
-            headroom: watch::Sender::default(),
-        }
-    }
-}
-
 impl DiskBudget {
     /// Charges a message that will take `bytes` of disk. Returns `None` if it must be refused.
     pub fn admit(&self, retention: Retention, bytes: u64) -> Option<Charge> {
         self.budget.admit(retention as usize, bytes)
+    }
+
+    /// Like `admit`, for data that may take half of the reserve.
+    pub(crate) fn admit_within_reserve(&self, bytes: u64) -> Option<Charge> {
+        self.budget.admit(WITHIN_RESERVE, bytes)
+    }
+
+    /// How much of such data fitted at the last sample.
+    pub(crate) fn bytes_within_reserve(&self) -> u64 {
+        self.budget.share(WITHIN_RESERVE)
     }
 
     pub fn set_peer_allowance(&self, peer: NodeId, allowance: Allowance, mono_ms: u64) {
@@ -84,7 +81,17 @@ impl DiskBudget {
     pub fn sample(&self, own: (NodeId, Allowance), live_peers: &[NodeId], mono_ms: u64) {
         self.is_absent
             .store(own.1 == Allowance::UNLIMITED, Ordering::Relaxed);
-        self.budget.sample(own, live_peers, mono_ms);
+        // Like `transient_bytes`, these are a quarter of the real bytes.
+        let half_reserve = self.reserved_bytes.load(Ordering::Relaxed) / 2;
+        self.budget.sample(own, live_peers, mono_ms, |all| {
+            // All nodes store the same data, so the one with the least space decides.
+            [u64::MAX, 0, half_reserve].map(|kept_bytes| {
+                let room = all.iter().map(|(_, it)| {
+                    (it.transient_bytes.saturating_sub(kept_bytes)).max(it.stored_bytes)
+                });
+                room.min().unwrap_or(u64::MAX)
+            })
+        });
     }
 
     /// Whether this node has no data volume, and so keeps stored payloads in memory.
@@ -173,6 +180,23 @@ mod tests {
             charges.iter().filter(|charge| charge.should_slow).count(),
             7
         );
+    }
+
+    #[test]
+    fn sessions_and_deliveries_stop_in_the_middle_of_the_reserve() {
+        // The reserve is 1,600 bytes.
+        for (free_bytes, fits) in [(1_600, true), (900, true), (800, false)] {
+            let budget = DiskBudget::default();
+            budget.set_reserved_bytes(400);
+            let allowance = Allowance {
+                stored_bytes: 0,
+                transient_bytes: free_bytes / 4,
+            };
+            budget.sample((1, allowance), &[], 0);
+            assert_eq!(budget.bytes_within_reserve() > 0, fits);
+            assert_eq!(budget.admit_within_reserve(10).is_some(), fits);
+            assert!(budget.admit(Retention::Transient, 10).is_some());
+        }
     }
 
     #[test]

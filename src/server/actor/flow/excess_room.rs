@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::cluster_budget::ClusterBudget;
-use super::memory_room::{self, MemoryStatus};
+use crate::actor::memory::state::{self as memory, MemoryStatus};
 use crate::cluster::ExcessRoom;
 use crate::replica::NodeId;
 use crate::signal::shortage::Shortage;
@@ -126,7 +126,7 @@ struct Last {
 impl Default for RoomSamples {
     fn default() -> Self {
         Self {
-            reports: ClusterBudget::new(|_| []),
+            reports: ClusterBudget::default(),
             has_refused: AtomicBool::new(false),
             is_scarce: AtomicBool::new(false),
             last: Mutex::default(),
@@ -170,12 +170,14 @@ impl RoomSamples {
             disk: sample.disk,
             has_refused: mono_ms < last.refused_until_ms,
         };
-        self.reports.sample((node, own), live_peers, mono_ms);
+        self.reports
+            .sample((node, own), live_peers, mono_ms, |_| []);
         let (disks, has_refused): (Vec<Space>, bool) = self.reports.with_reports(|all| {
             let disks = all.iter().filter_map(|(_, it)| it.disk).collect();
             (disks, all.iter().any(|(_, it)| it.has_refused))
         });
-        let memory: Vec<Space> = sample.memory.iter().map(Space::of_memory).collect();
+        let limited = sample.memory.iter().filter(|it| !it.is_off);
+        let memory: Vec<Space> = limited.map(Space::of_memory).collect();
         let mut worst = Level::Ample;
         let mut shortage = None;
         for (lacking, resource, spaces) in [
@@ -195,7 +197,7 @@ impl RoomSamples {
             shortage = shortage.or((room_bytes == 0).then_some(lacking));
         }
         // New sessions are refused at the memory mark, long before messages are.
-        let is_near_mark = (sample.memory.iter()).any(|it| it.level != memory_room::Level::Ok);
+        let is_near_mark = (sample.memory.iter()).any(|it| it.level != memory::Level::Ok);
         last.room = Some(ExcessRoom {
             is_needed: worst >= Level::Needed || is_near_mark || has_refused,
             shortage,

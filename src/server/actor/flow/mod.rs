@@ -1,8 +1,7 @@
 //! Backpressure: receiver windows, peer streams, credits, bandwidth throttling, event-loop lag and
 //! the read budget. Also the retained values that each subscriber was sent.
 
-pub(crate) mod broadcasts;
-mod cluster_budget;
+pub(crate) mod cluster_budget;
 pub mod credits;
 pub mod disk_budget;
 pub(crate) mod excess_room;
@@ -10,8 +9,6 @@ pub(crate) mod excess_room;
 pub mod flush_time;
 pub mod load;
 pub mod loop_lag;
-#[doc(hidden)]
-pub mod memory_room;
 pub(crate) mod payloads;
 pub(crate) mod peer_stream;
 pub mod rate_limit;

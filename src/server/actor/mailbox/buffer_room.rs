@@ -33,6 +33,7 @@ const STALL_MAX: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub struct BufferRoom {
     budget_bytes: usize,
+    floor_bytes: AtomicUsize,
     spare_bytes: AtomicI64,
     available_bytes: AtomicUsize,
     samples: AtomicU32,
@@ -46,6 +47,7 @@ impl BufferRoom {
     pub fn new(budget_bytes: usize) -> Arc<Self> {
         Arc::new(Self {
             budget_bytes: budget_bytes.max(1),
+            floor_bytes: AtomicUsize::new(budget_bytes / FLOOR_PARTS),
             spare_bytes: AtomicI64::new(i64::MAX),
             available_bytes: AtomicUsize::new(usize::MAX),
             samples: AtomicU32::new(0),
@@ -53,6 +55,13 @@ impl BufferRoom {
             receiving: BusySockets::new(),
             socket_excess: SocketExcess::default(),
         })
+    }
+
+    /// The budget follows from the limit at the start, and a later limit can be lower than the floor.
+    pub(crate) fn set_limit(&self, limit_bytes: u64) {
+        let limit_bytes = usize::try_from(limit_bytes).unwrap_or(usize::MAX);
+        self.floor_bytes
+            .store(self.budget_bytes.min(limit_bytes) / FLOOR_PARTS, Relaxed);
     }
 
     /// Takes a sample of the free memory above the reserve. `held_bytes` are in buffers, and count
@@ -121,7 +130,7 @@ impl BufferRoom {
     }
 
     fn floor_bytes(&self) -> usize {
-        self.budget_bytes / FLOOR_PARTS
+        self.floor_bytes.load(Relaxed)
     }
 }
 
@@ -204,6 +213,14 @@ mod tests {
             room.sample(spare, held);
             assert_eq!([320, 5000].map(|max| room.fit(max)), expected);
         }
+    }
+
+    #[test]
+    fn a_limit_that_is_set_after_the_start_lowers_the_floor() {
+        let room = BufferRoom::new(16_000);
+        room.set_limit(160);
+        room.sample(0, 0);
+        assert_eq!(room.fit(16_000), 10);
     }
 
     #[test]

@@ -10,27 +10,23 @@ use bytestring::ByteString;
 
 use super::backpressure::{self, Offer};
 use super::early_drops::EarlyDrops;
-use super::is_stored_for;
-use super::memory::{self, Owner};
 use super::retained_limits::{self, Capacity};
+use super::{is_stored_for, transit};
 use crate::actor::context::ServerContext;
 use crate::actor::context::state::Reserved;
-use crate::actor::flow::broadcasts::Permit;
 use crate::actor::flow::disk_budget::{Charge, Retention};
-use crate::actor::flow::memory_room::Need;
 use crate::actor::flow::receiver_window::Wait;
+use crate::actor::memory::charge::{Cost, Lack};
+use crate::actor::memory::messages::{self, Entries, Owner};
+use crate::actor::memory::state::Need;
+use crate::actor::memory::state::transit::Permit;
 use crate::cluster::Cluster;
+use crate::config::MemoryMark;
 use crate::mqtt::packet::PacketId;
 use crate::mqtt::{Message, QoS, ReasonCode};
 use crate::replica::{ShardId, State, consumer};
 use crate::routing::Matches;
 use crate::signal::shortage::Shortage;
-
-/// Until garbage is collected, a message is in the journal and in a table of both the log and the
-/// state.
-const WRITES: u64 = 4;
-/// Disk space for one queue entry, without its payload.
-const ENTRY_BYTES: u64 = 256;
 
 /// How a message is published.
 #[derive(Clone, Copy, Default)]
@@ -59,8 +55,8 @@ pub(crate) struct Reservations<'a> {
     /// Without it, the message is not retained.
     pub(super) retained: Option<Reserved>,
     pub(super) early_drops: EarlyDrops,
-    /// Set for a broadcast that has no `disk` charge to hold its permit.
-    broadcast: Option<Box<Permit>>,
+    /// Set if there is no `disk` charge to hold it.
+    permit: Option<Box<Permit>>,
 }
 
 impl<'a> Reservations<'a> {
@@ -71,7 +67,7 @@ impl<'a> Reservations<'a> {
             disk: None,
             retained: None,
             early_drops: EarlyDrops::default(),
-            broadcast: None,
+            permit: None,
         }
     }
 
@@ -82,12 +78,12 @@ impl<'a> Reservations<'a> {
             disk: self.disk,
             retained: self.retained,
             early_drops: self.early_drops,
-            broadcast: self.broadcast,
+            permit: self.permit,
         }
     }
 
-    pub(super) fn is_broadcast(&self) -> bool {
-        self.broadcast.is_some() || self.disk.as_ref().is_some_and(|it| it.broadcast.is_some())
+    pub(super) fn has_permit(&self) -> bool {
+        self.permit.is_some() || self.disk.as_ref().is_some_and(|it| it.permit.is_some())
     }
 
     pub(super) fn may_queue(&self) -> bool {
@@ -105,7 +101,7 @@ pub(super) struct Detached {
     disk: Option<Charge>,
     retained: Option<Reserved>,
     early_drops: EarlyDrops,
-    broadcast: Option<Box<Permit>>,
+    permit: Option<Box<Permit>>,
 }
 
 impl Detached {
@@ -116,7 +112,7 @@ impl Detached {
             disk: self.disk,
             retained: self.retained,
             early_drops: self.early_drops,
-            broadcast: self.broadcast,
+            permit: self.permit,
         }
     }
 }
@@ -187,7 +183,7 @@ pub(crate) fn admit<'a>(
     let Some(cluster) = node.cluster() else {
         return Admission::Refuse(Refusal::NoCluster);
     };
-    let broadcast = match memory::admit_broadcast(node, message, matches, request.offer) {
+    let permit = match transit::permit(node, message, matches, request) {
         Ok(permit) => permit,
         Err(wait) => return Admission::Wait(wait),
     };
@@ -202,11 +198,12 @@ pub(crate) fn admit<'a>(
     if request.exchange.is_none() {
         early_drops.add_full_offline(node, cluster, message, matches);
     }
-    let reserved = if broadcast.as_ref().is_some_and(|permit| permit.is_overrun) {
+    let is_overrun = permit.as_ref().is_some_and(|permit| permit.is_overrun);
+    let reserved = if is_overrun && node.resources().memory_mark != MemoryMark::Off {
         node.metrics.memory.refusals_total.inc();
         Err(Refusal::QueueMemory)
     } else {
-        reserve(node, cluster, message, matches, request, &early_drops)
+        reserve(node, cluster, message, matches, request, &mut early_drops)
     };
     let mut admission = match reserved {
         Ok(reservations) => Admission::Accept(Reservations {
@@ -227,8 +224,8 @@ pub(crate) fn admit<'a>(
     };
     if let Admission::Accept(reserved) = &mut admission {
         match &mut reserved.disk {
-            Some(charge) => charge.broadcast = broadcast,
-            None => reserved.broadcast = broadcast,
+            Some(charge) => charge.permit = permit,
+            None => reserved.permit = permit,
         }
     }
     admission
@@ -269,13 +266,13 @@ fn accept_without_retention<'a>(
     message: &Arc<Message>,
     matches: &Matches,
     request: Request<'_>,
-    early_drops: EarlyDrops,
+    mut early_drops: EarlyDrops,
 ) -> Admission<'a> {
     let message = &Arc::new(Message {
         retain: false,
         ..Message::clone(message)
     });
-    match reserve(node, cluster, message, matches, request, &early_drops) {
+    match reserve(node, cluster, message, matches, request, &mut early_drops) {
         Ok(reserved) => Admission::Accept(Reservations {
             outcome: Outcome::AcceptWithout(Storage::Retention),
             early_drops,
@@ -356,25 +353,26 @@ fn report_not_queued(node: &ServerContext, message: &Arc<Message>, matches: &Mat
     }
 }
 
-/// Reserves what the message needs, or returns the first limit that it would exceed.
+/// Reserves what the message needs, or returns the first limit that it would exceed. If it
+/// succeeds, it adds the abandoned queues that have no memory for the message to `early_drops`.
 fn reserve<'a>(
     node: &ServerContext,
     cluster: &'a Cluster,
     message: &Message,
     matches: &Matches,
     request: Request<'_>,
-    early_drops: &EarlyDrops,
+    early_drops: &mut EarlyDrops,
 ) -> Result<Reservations<'a>, Refusal> {
     let sessions = (0..)
         .zip(&matches.clients)
         .filter(|(index, found)| is_stored_for(message, found) && !early_drops.has(*index))
-        .map(|(_, found)| &found.route);
+        .map(|(index, found)| (index, &found.route));
     let groups = (matches.clients.len()..)
         .zip(&matches.groups)
         .filter(|(index, found)| {
             message.qos.min(found.qos) != QoS::AtMostOnce && !early_drops.has(*index)
         })
-        .map(|(_, found)| &found.group);
+        .map(|(index, found)| (index, &found.group));
     let queues = (sessions.clone().count() + groups.clone().count()) as u64;
     // An add-on message has no publisher to refuse, and is never retained.
     let is_from_client = message.publisher().is_some();
@@ -391,11 +389,11 @@ fn reserve<'a>(
     if is_from_client && node.resources().reject_when_full && (via_outbox || !request.can_reject) {
         let holds =
             |shard, is_full: &dyn Fn(&State) -> bool| cluster.read(shard, is_full) == Some(true);
-        if sessions.clone().any(|route| {
+        if sessions.clone().any(|(_, route)| {
             holds(ShardId(route.shard), &|state| {
                 state.would_reject(&route.client, message)
             })
-        }) || groups.clone().any(|group| {
+        }) || groups.clone().any(|(_, group)| {
             holds(node.shard_of_group(group), &|state| {
                 state.group_would_reject(group, message)
             })
@@ -409,17 +407,8 @@ fn reserve<'a>(
     } else {
         queues > 0
     };
+    let mut without_memory = Vec::new();
     if queues > 0 || via_outbox || is_stored {
-        let in_queues = queues.min(u64::from(cluster.shards()));
-        let copies = in_queues + u64::from(is_retained) + u64::from(via_outbox);
-        let bytes = (message.size_bytes() as u64)
-            .saturating_mul(WRITES * copies)
-            .saturating_add(ENTRY_BYTES * (queues + 1));
-        let retention = if is_stored {
-            Retention::Stored
-        } else {
-            Retention::Transient
-        };
         let tenant = if node.has_tenants() && (is_stored || is_full) {
             match stored_share::reserve(node, cluster, message, matches, queues)? {
                 None if is_full => return Err(Refusal::StoredBytes),
@@ -428,19 +417,50 @@ fn reserve<'a>(
         } else {
             None
         };
-        let owners = sessions
-            .map(|route| Owner::Session(&route.client))
-            .chain(groups.map(Owner::Group));
-        let entries = (queues > 0 || via_outbox).then_some((queues, owners));
-        let in_memory = reserve_memory(node, cluster, message, is_retained, entries)?;
-        let mut charge = node
-            .disk
-            .admit(retention, bytes)
-            .ok_or(Refusal::DiskReserve)?;
-        charge.tenant = tenant;
-        for other in in_memory.into_iter().flatten() {
-            charge.include(other);
+        let bytes = message.size_bytes();
+        let commands = |queues: u64| {
+            queues.min(cluster.shards().into()) + u64::from(is_retained) + u64::from(via_outbox)
+        };
+        // Deleting a retained message always passes.
+        let deletes = is_retained
+            && message.payload.is_empty()
+            && messages::retained_price(node, cluster, &message.topic).is_some();
+        let mut entries = None;
+        if (queues > 0 || via_outbox) && !deletes {
+            let owners = sessions
+                .map(|(index, route)| (index, Owner::Session(&route.client)))
+                .chain(groups.map(|(index, group)| (index, Owner::Group(group))));
+            // The shards that consume an outbox find the receivers themselves.
+            let receivers =
+                usize::from(!via_outbox) * (matches.clients.len() + matches.groups.len());
+            let message_bytes = bytes as u64 * commands(queues);
+            let plan = Entries::plan((node, cluster), message_bytes, (queues, owners), receivers);
+            entries = Some((plan.need, plan.bytes()));
+            without_memory = plan.without_memory;
         }
+        if is_from_client && node.resources().reject_when_full && !without_memory.is_empty() {
+            node.metrics.memory.refusals_total.inc();
+            return Err(Refusal::QueueMemory);
+        }
+        let retention = if is_stored {
+            Retention::Stored
+        } else {
+            Retention::Transient
+        };
+        let queues = queues - without_memory.len() as u64;
+        let retained =
+            is_retained.then(|| messages::retained_item(node, cluster, message, Need::New));
+        let cost = Cost::message(bytes, commands(queues), retention)
+            .with_item(retained.flatten())
+            .with_entries(queues, entries);
+        let mut charge = node.charge(cost).map_err(|lack| match lack {
+            Lack::Disk => Refusal::DiskReserve,
+            Lack::ItemMemory => Refusal::RetainedMemory,
+            // A publisher that cannot be told of the limit may still reach its clean subscribers.
+            Lack::MessageMemory if is_retained && queues == 0 => Refusal::RetainedMemory,
+            Lack::MessageMemory => Refusal::QueueMemory,
+        })?;
+        charge.tenant = tenant;
         reservations.disk = Some(charge);
     }
     if is_retained {
@@ -449,32 +469,8 @@ fn reserve<'a>(
         };
         reservations.retained = Some(reserved);
     }
+    early_drops.add_without_memory(without_memory);
     Ok(reservations)
-}
-
-/// Charges the retained message and the queue entries. Deleting a retained message always passes.
-fn reserve_memory<'a>(
-    node: &ServerContext,
-    cluster: &Cluster,
-    message: &Message,
-    is_retained: bool,
-    entries: Option<(u64, impl Iterator<Item = Owner<'a>>)>,
-) -> Result<[Option<Charge>; 2], Refusal> {
-    let mut retained = None;
-    if is_retained {
-        let deletes = message.payload.is_empty()
-            && memory::retained_price(node, cluster, &message.topic).is_some();
-        if deletes {
-            return Ok([None, None]);
-        }
-        retained = memory::reserve_retained(node, cluster, message, Need::New)
-            .map_err(|_| Refusal::RetainedMemory)?;
-    }
-    let queued = entries
-        .map(|(count, owners)| memory::reserve_entries(node, cluster, message, count, owners))
-        .transpose()
-        .map_err(|_| Refusal::QueueMemory)?;
-    Ok([retained, queued])
 }
 
 #[cfg(test)]

@@ -19,6 +19,7 @@ use crate::mqtt::{Message, QoS, topic_name};
 use crate::replica::{NodeId, ShardId, State, consumer};
 use crate::routing::{ClientMatch, Matches};
 use crate::signal::namespace::Namespace;
+use crate::signal::shortage::Shortage;
 use crate::signal::{DropReason, Dropped, Receiver, RenderedOnce, Signal};
 
 /// With fewer offline receivers, the locks of their shards would cost more than early drops save.
@@ -32,6 +33,8 @@ const SIGNALS_MAX: usize = 256;
 pub(super) struct EarlyDrops {
     /// Ascending indexes among the message's clients and then its groups.
     receivers: SmallVec<[usize; 2]>,
+    /// Those of them that are abandoned, and have no memory for the message.
+    without_memory: Box<[usize]>,
     at_ms: u64,
 }
 
@@ -96,6 +99,17 @@ impl EarlyDrops {
         self.receivers.dedup();
     }
 
+    /// `indexes` ascend, and none is among the drops yet.
+    pub(super) fn add_without_memory(&mut self, indexes: Vec<usize>) {
+        if indexes.is_empty() {
+            return;
+        }
+        self.receivers.extend_from_slice(&indexes);
+        self.receivers.sort();
+        self.without_memory = indexes.into();
+        self.at_ms = clock::wall_ms();
+    }
+
     pub(super) fn has(&self, index: usize) -> bool {
         self.receivers.binary_search(&index).is_ok()
     }
@@ -154,10 +168,29 @@ impl EarlyDrops {
                 message.qos,
             )),
         };
+        let is_full = |index: &&usize| self.without_memory.binary_search(index).is_err();
+        let full = self.receivers.iter().filter(is_full).filter_map(missed);
+        let count = self.report_all(node, message, full);
+        let early_drops_total = &node.metrics.vitals.backpressure_early_drops_total;
+        early_drops_total.inc_by(count);
+        if !self.without_memory.is_empty() {
+            let abandoned = self.without_memory.iter().filter_map(missed);
+            self.report_all(node, &Shortage::Memory.mark(message), abandoned);
+        }
+    }
+
+    /// Returns the number of receivers.
+    fn report_all(
+        &self,
+        node: &ServerContext,
+        message: &Arc<Message>,
+        receivers: impl Iterator<Item = (Receiver, QoS)>,
+    ) -> u64 {
         let is_heard = is_report_heard(node, message);
         let mut signals = SmallVec::<[Signal; 1]>::new();
         let mut last_kind = None;
-        for (receiver, qos) in self.receivers.iter().filter_map(missed) {
+        let mut count = 0;
+        for (receiver, qos) in receivers {
             let receiver = consumer::reported(receiver);
             let kind = std::mem::discriminant(&receiver);
             if last_kind.replace(kind).is_some_and(|last| last != kind)
@@ -173,14 +206,15 @@ impl EarlyDrops {
                 at_ms: self.at_ms,
                 rendered: RenderedOnce::default(),
             }));
+            count += 1;
         }
         raise(node, &mut signals, is_heard);
+        count
     }
 }
 
 /// Reports and removes the drops of one message for one kind of receiver.
 fn raise(node: &ServerContext, signals: &mut SmallVec<[Signal; 1]>, is_heard: bool) {
-    let count = signals.len() as u64;
     // A flood of reports that nobody reads must not fill the bus, which pauses all clients.
     if is_heard || !node.renderer.count_all_without_subscribers(signals) {
         for signal in signals.drain(..) {
@@ -194,10 +228,6 @@ fn raise(node: &ServerContext, signals: &mut SmallVec<[Signal; 1]>, is_heard: bo
         });
         signals.clear();
     }
-    node.metrics
-        .vitals
-        .backpressure_early_drops_total
-        .inc_by(count);
 }
 
 impl ServerContext {
@@ -217,7 +247,10 @@ impl ServerContext {
     pub(crate) fn may_seem_full(&self, shard: ShardId, client: &str) -> bool {
         let is_nearly_full = |state: &State| {
             let session = state.stored_session(client);
-            session.is_some_and(|session| session.queue.is_nearly_full(&session.queue_head))
+            session.is_some_and(|session| {
+                session.queue.is_nearly_full(&session.queue_head)
+                    || self.may_seem_too_long(session.queue.entries.len())
+            })
         };
         self.cluster()
             .is_some_and(|cluster| cluster.read(shard, is_nearly_full) == Some(true))

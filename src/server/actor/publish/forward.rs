@@ -18,6 +18,7 @@ use crate::actor::context::ServerContext;
 use crate::actor::context::peer_streams::{Forwarded, Receivers, ToPeer};
 use crate::actor::flow::peer_stream::Outgoing;
 use crate::actor::mailbox::clock;
+use crate::actor::memory::buffers::Share;
 use crate::cluster::{Cluster, PeerMessage, StreamPosition, SubmitError, random};
 use crate::mqtt::{Message, QoS, ReasonCode, SubscriptionIds};
 use crate::replica::event::Outcome;
@@ -147,7 +148,9 @@ fn push(
     if incarnation < stream.peer {
         return give_up(node, forwarded, Ok(()));
     }
-    if stream.messages.len() >= MESSAGES_MAX || stream.messages.bytes() >= node.buffer_share(4) {
+    if stream.messages.len() >= MESSAGES_MAX
+        || stream.messages.bytes() >= node.buffer_limit(Share::PeerStream)
+    {
         return give_up(node, forwarded, Err(SubmitError::Overloaded));
     }
     stream.large += usize::from(is_large(&forwarded));

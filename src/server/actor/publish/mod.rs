@@ -15,7 +15,6 @@ pub(crate) mod backpressure;
 mod early_drops;
 pub(crate) mod forward;
 mod full_hub;
-mod memory;
 mod monitor;
 pub mod outbox_consumer;
 pub(crate) mod probe;
@@ -30,6 +29,7 @@ mod routing;
 pub mod routing_time;
 pub(crate) mod run;
 pub(crate) mod sparkplug;
+mod transit;
 
 use std::future::Future;
 use std::pin::Pin;
@@ -263,8 +263,8 @@ pub(crate) fn route_via_outbox(
         let outcome = submitted.await;
         // From now on the message is counted in the outbox.
         drop(reserved);
-        if let Some(charge) = charge.take_if(|charge| charge.broadcast.is_some()) {
-            tokio::spawn(memory::keep_until_queued(charge, cluster, shard));
+        if let Some(charge) = charge.take_if(|charge| charge.permit.is_some()) {
+            tokio::spawn(transit::keep_until_queued(charge, cluster, shard));
         }
         match outcome? {
             Outcome::Refused(refused) => return Ok(refused),

@@ -27,6 +27,7 @@ use crate::actor::mailbox::clock;
 use crate::actor::mailbox::critical::Critical;
 use crate::actor::mailbox::inbox::{Inbox, InboxHandler, Mailbox, watch_inbox};
 use crate::actor::mailbox::messages::{ConsumerItem, ConsumerMailbox};
+use crate::actor::memory::messages;
 use crate::actor::publish;
 use crate::cluster::Cluster;
 use crate::mqtt::{GroupId, Message, Origin, QoS, SubscriptionIds};
@@ -37,7 +38,6 @@ use crate::routing::{GroupMatch, Matches};
 use crate::signal::namespace::{Namespace, is_in_namespace};
 use crate::signal::{Dead, DropReason, Dropped, Receiver, RenderedOnce, Signal};
 
-use super::memory;
 use super::retained_limits;
 
 /// The most events in one command.
@@ -531,15 +531,14 @@ impl OutboxConsumer {
             self.refuse(cluster, &message, &mut targets, capacities, refused, now_ms);
         }
         // A client's QoS 2 message was admitted when it arrived.
-        if event.is_will() || message.publisher().is_none() {
-            memory::remove_targets_without_room(
-                &self.node,
-                cluster,
-                &message,
-                &mut targets,
-                not_queued,
-            );
-        }
+        let is_admitted = !event.is_will() && message.publisher().is_some();
+        messages::remove_targets_without_memory(
+            (&self.node, cluster),
+            &message,
+            is_admitted,
+            &mut targets,
+            not_queued,
+        );
         if !targets.is_empty() {
             let is_burst = event.is_will()
                 || matches!(event, OutboxEvent::Lifecycle(_) | OutboxEvent::Expired(_));

@@ -17,8 +17,8 @@ use smallvec::SmallVec;
 use tokio::time::timeout;
 
 use super::admission::Reservations;
-use super::memory::list_bytes;
 use super::probe::Watched;
+use super::transit::list_bytes;
 use super::{Published, Submitted, route_now, route_via_outbox};
 use crate::actor::context::ServerContext;
 use crate::actor::context::retain_order::{Done, PendingRetain};
@@ -89,7 +89,7 @@ pub(crate) fn route(
     // broadcast covers its receivers.
     let bytes = TASK_BYTES
         + usize::from(via_outbox || retention.is_none()) * message.size_bytes()
-        + usize::from(!reserved.is_broadcast()) * list_bytes(matches);
+        + usize::from(!reserved.has_permit()) * list_bytes(matches);
     let charge = node.memory().storing.charge(bytes);
     let capacity = reserved.retained.take_if(|_| !via_outbox);
     let disk = reserved.disk.take_if(|_| !via_outbox);

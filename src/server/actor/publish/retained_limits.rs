@@ -19,8 +19,10 @@ use crate::actor::context::ServerContext;
 use crate::actor::context::state::Reserved;
 use crate::actor::context::tenant_shares::{self, pending_elsewhere};
 use crate::actor::context::unconsumed_retained::growth_by;
-use crate::actor::flow::memory_room::Need;
 use crate::actor::mailbox::clock;
+use crate::actor::memory::charge::Cost;
+use crate::actor::memory::messages::retained_item;
+use crate::actor::memory::state::Need;
 use crate::actor::publish;
 use crate::cluster::Cluster;
 use crate::mqtt::{Message, ProtocolVersion, PublishRefusal, QoS, SubscriptionIds};
@@ -64,7 +66,8 @@ pub(super) fn reserve_for_will(
 ) -> Result<Reserved, Arc<Message>> {
     // The Will was counted with its session, so its topic is not refused at the mark. An outbox
     // consumer has one small command at a time, so the charge need not last until that is stored.
-    publish::memory::reserve_retained(node, cluster, will, Need::Growth)
+    let item = retained_item(node, cluster, will, Need::Growth);
+    node.charge(Cost::default().with_item(item))
         .map_err(|_| Shortage::Memory.mark(will))?;
     match reserve(node, cluster, will) {
         Capacity::There(reserved) => Ok(reserved),

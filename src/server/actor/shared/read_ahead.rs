@@ -5,6 +5,7 @@ use std::sync::Arc;
 use actix::fut::ActorFutureExt;
 use actix::{AsyncContext, Context, WrapFuture};
 
+use crate::actor::memory::buffers::Share;
 use crate::actor::worker::fetch;
 use crate::queue::Dispatcher;
 use crate::replica::{Fetch, Found, QueueRead};
@@ -16,8 +17,6 @@ use super::readers::SKIPPED_MAX;
 pub(super) const AHEAD_MAX: usize = 512;
 /// Approximate byte limit for those entries. A larger entry is read alone.
 pub(super) const AHEAD_BYTES_MAX: usize = 1024 * 1024;
-/// Those entries and the ones in flight take at most one of this many parts of the memory budget.
-const BUDGET_PARTS: u64 = 16;
 
 impl SharedSubscription {
     /// Entries in flight count only against the memory budget, and only until they are unloaded, so
@@ -31,7 +30,7 @@ impl SharedSubscription {
 
     pub(super) fn offered_bytes_max(&self) -> usize {
         self.node
-            .buffer_share(BUDGET_PARTS)
+            .buffer_limit(Share::GroupEntries)
             .max(2 * Dispatcher::MEMBER_BYTES_MAX)
     }
 

@@ -26,8 +26,7 @@ use rand::rngs::StdRng;
 use tokio::sync::oneshot;
 use troupemq_core::replica::Outcome;
 use troupemq_core::replica::access::{AccessCommand, AccessTable, SHARD};
-use troupemq_server::actor::flow::disk_budget::Retention;
-use troupemq_server::actor::flow::memory_room::Need;
+use troupemq_server::actor::memory::charge::Cost;
 use troupemq_session::auth::built_in::{BuiltInUsers, ROLE, USER};
 
 pub(crate) use file::ImportOptions;
@@ -48,8 +47,6 @@ const COMMAND_BYTES_MAX: usize = 256 * 1024;
 /// The time to hash the users of one command. An import that sends no command for a minute counts
 /// as abandoned.
 const CHUNK_TIME: Duration = Duration::from_secs(1);
-/// A record is written as staged and as merged, and is in the log.
-const DISK_WRITES: u64 = 4;
 
 /// A checked row.
 struct Planned {
@@ -480,19 +477,12 @@ impl Admin {
                 bytes += key.len() + text.len();
                 records.push((ByteString::from(key), ByteString::from(text)));
             }
-            let charge = self
-                .node
-                .disk
-                .admit(Retention::Stored, bytes as u64 * DISK_WRITES);
-            let _charge = charge.ok_or_else(|| {
-                ApiError::conflict("Nothing was imported. A node has reached its disk reserve")
-            })?;
             // The whole import was checked against the mark. Until it is merged, a changed user
             // is stored twice, which only the reserve limits.
             let memory_bytes = bytes + records.len() * AccessTable::bytes_of_record(0);
-            let _memory = memory::charge(&self.node, Need::Restore, memory_bytes as u64)
+            let _charge = memory::charge(&self.node, Cost::bulk(memory_bytes as u64, bytes))
                 .await
-                .ok_or_else(room::memory_full)?;
+                .map_err(room::refusal)?;
             let staged = self
                 .cluster
                 .submit(SHARD, AccessCommand::Stage { import, records }.into())

@@ -1,7 +1,8 @@
 //! Checks that an import fits into memory: its file and rows on this node, and its users on all.
 
 use troupemq_core::replica::access::AccessTable;
-use troupemq_server::actor::flow::memory_room::{Need, REFUSAL};
+use troupemq_server::actor::memory::charge::{Cost, Lack};
+use troupemq_server::actor::memory::state::Need;
 use troupemq_session::auth::built_in::ROLE;
 
 use super::Plan;
@@ -56,14 +57,10 @@ impl Admin {
         if bytes == 0 {
             return Ok(());
         }
-        if memory::charge(&self.node, Need::New, USER_BYTES as u64)
-            .await
-            .is_none()
-        {
-            return Err(memory_full());
-        }
+        let first = memory::charge(&self.node, Cost::item(Need::New, USER_BYTES as u64));
+        first.await.map_err(refusal)?;
         let free = memory::of_members(&self.node)
-            .map(|(_, it)| it.mark_bytes.saturating_sub(it.counted_bytes()))
+            .map(|(_, it)| it.below_mark_bytes())
             .min();
         match free {
             Some(free) if free < bytes as u64 => Err(ApiError::conflict(format_args!(
@@ -77,6 +74,6 @@ impl Admin {
     }
 }
 
-pub(super) fn memory_full() -> ApiError {
-    ApiError::conflict(format_args!("Nothing was imported: {REFUSAL}"))
+pub(super) fn refusal(lack: Lack) -> ApiError {
+    ApiError::conflict(format_args!("Nothing was imported: {}", lack.text()))
 }

@@ -3,11 +3,17 @@
 use crate::actor::client::Client;
 use crate::actor::findings::RefusalCause;
 use crate::actor::flow::disk_budget::Charge;
-use crate::actor::flow::memory_room::{Need, ORDINARY_BYTES, REFUSAL, WILL_COPIES};
 use crate::actor::mailbox::messages::Identity;
+use crate::actor::memory::charge::{Cost, Lack};
+use crate::actor::memory::state::{MemoryStatus, Need};
 use crate::mqtt::{ProtocolVersion, ReasonCode};
 use crate::replica::footprint::{message_bytes, session_bytes};
 use crate::session::Registration;
+
+/// A replaced worker usually has a new client id.
+const NEW_SESSION_REFUSAL: &str = "the cluster's memory is full; delete abandoned sessions or \
+retained messages, or give the nodes more memory; a worker of a shared subscription needs no \
+persistent session, and can connect with a clean one";
 
 impl Client {
     /// Refuses the CONNECT, and returns `None`, if the cluster has no memory for it.
@@ -20,25 +26,29 @@ impl Client {
         let will = registration.will.as_ref();
         let will_bytes = will.map_or(0, |it| message_bytes(&it.message));
         let bytes = session_bytes(&identity.facts) + will_bytes;
-        let need = || {
+        let peak_bytes = bytes + MemoryStatus::WILL_COPIES * will_bytes;
+        let memory = node.memory_room();
+        let is_known = || {
             let route = node.routing.client(identity.client());
-            let is_known = route.is_some_and(|route| route.state().persistent);
-            if identity.persistent && !is_known {
-                Need::New
-            } else if bytes > ORDINARY_BYTES {
-                Need::Growth
-            } else if is_known {
-                Need::Transient
-            } else {
-                Need::CleanSession
-            }
+            route.is_some_and(|route| route.state().persistent)
         };
-        let room = node.memory_room();
-        let peak_bytes = bytes + WILL_COPIES * will_bytes;
-        let charge = room
-            .admit_if_ample(Need::New, peak_bytes)
-            .or_else(|| room.admit(need(), peak_bytes));
-        if charge.is_none() {
+        let need = if identity.persistent && !is_known() {
+            Need::New
+        } else if bytes > MemoryStatus::ORDINARY_BYTES {
+            Need::Growth
+        } else if identity.persistent || memory.is_ample(Need::Spare, peak_bytes) || is_known() {
+            Need::Work
+        } else {
+            memory
+                .status()
+                .map_or(Need::Spare, |it| it.clean_session_need())
+        };
+        let charge = node.charge(Cost::item(need, peak_bytes));
+        if let Err(lack) = charge {
+            let reason = match (lack, need) {
+                (Lack::ItemMemory, Need::New) => NEW_SESSION_REFUSAL,
+                _ => lack.text(),
+            };
             // MQTT 3 would get Not authorized in place of Quota exceeded, and might not try again.
             let code = if identity.facts.protocol == ProtocolVersion::V5 {
                 ReasonCode::QuotaExceeded
@@ -46,9 +56,9 @@ impl Client {
                 ReasonCode::ServerUnavailable
             };
             self.machine
-                .disconnect(code, REFUSAL, false, self.now, &mut self.effects);
-            self.note_refused(identity.client(), RefusalCause::MemoryFull, REFUSAL, "");
+                .disconnect(code, reason, false, self.now, &mut self.effects);
+            self.note_refused(identity.client(), RefusalCause::MemoryFull, reason, "");
         }
-        charge
+        charge.ok()
     }
 }

@@ -34,6 +34,7 @@ use crate::actor::context::ServerContext;
 use crate::actor::context::recent_wills::RecentWill;
 use crate::actor::context::signal_bus::BusItem;
 use crate::actor::mailbox::messages::Identity;
+use crate::actor::memory::buffers::Share;
 use crate::actor::publish::probe::HubRef;
 use crate::actor::publish::{self, sparkplug};
 use crate::cluster::SubmitError;
@@ -95,7 +96,7 @@ fn forget_old(node: &ServerContext) {
     let bytes_max = if node.memory().hub_inboxes.is_exceeded() {
         usize::MAX
     } else {
-        node.resources().recent_wills_bytes()
+        node.resources().share(Share::RecentWills)
     };
     node.wills
         .forget_old(bytes_max, || (0..cluster.shards()).map(trimmed).collect());

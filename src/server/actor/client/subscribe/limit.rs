@@ -5,7 +5,8 @@ use std::time::Duration;
 use crate::actor::client::Client;
 use crate::actor::findings::Kind;
 use crate::actor::flow::disk_budget::Charge;
-use crate::actor::flow::memory_room::Need;
+use crate::actor::memory::charge::{Cost, Lack};
+use crate::actor::memory::state::Need;
 use crate::mqtt::ReasonCode;
 use crate::replica::State;
 use crate::replica::command::SubscriptionRecord;
@@ -42,9 +43,10 @@ impl Client {
         let (stored, _) = self.count_subscriptions(&[]);
         let count = stored + pending_at_most + subscriptions.len();
         let weight = self.weight_with(&subscriptions) + pending_bytes;
-        let room = self.local.node().memory_room();
+        let (node, bytes) = (self.local.node(), price(&subscriptions));
         if self.rules().limits.allows_subscriptions(count, weight)
-            && let Some(charge) = room.admit_if_ample(Need::Growth, price(&subscriptions))
+            && node.memory_room().is_ample(Need::Growth, bytes)
+            && let Ok(charge) = node.try_charge(Cost::item(Need::Growth, bytes))
         {
             return self.subscribe(ticket, subscriptions, Some(charge));
         }
@@ -99,19 +101,20 @@ impl Client {
         weight: usize,
     ) -> Option<Charge> {
         let need = if !self.is_resumed && weight <= ORDINARY_WEIGHT {
-            Need::Transient
+            Need::Work
         } else {
             Need::Growth
         };
-        let charge = self.local.node().memory_room().admit(need, price(new));
-        if charge.is_none() {
-            self.note_own(
-                Kind::RefusedAtLimit,
-                "SUBSCRIBE: the cluster's memory is full",
-            );
-            self.machine.set_memory_full(true);
+        let charge = self.local.node().charge(Cost::item(need, price(new)));
+        if let Err(lack) = charge {
+            let finding = match lack {
+                Lack::Disk => "SUBSCRIBE: a node has reached its disk reserve",
+                _ => "SUBSCRIBE: the cluster's memory is full",
+            };
+            self.note_own(Kind::RefusedAtLimit, finding);
+            self.machine.set_memory_full(lack != Lack::Disk);
         }
-        charge
+        charge.ok()
     }
 
     /// The weight of the session's subscriptions and of `new` ones.

@@ -127,7 +127,7 @@ impl Client {
             .queue(self.connection.connection)
             .and_then(|queue| queue.retained.take());
         let mut feed = running.unwrap_or_else(|| Box::new(RetainedFeed::new(watch.live_from_seq)));
-        let mut page = Page::default();
+        let mut page = Page::within(self.local.node().page_bytes_max());
         let seen = watch.seen();
         // A shared subscription gets no retained messages (MQTT 5 section 4.8.2).
         for (subscription, existed) in subscriptions

@@ -14,6 +14,7 @@ use crate::actor::context::ServerContext;
 use crate::actor::flow::sent_values::{Entry, QueueEnds, SentValues, Stored, Value, is_retained};
 use crate::actor::mailbox::clock;
 use crate::actor::mailbox::messages::ClientItem;
+use crate::actor::memory::buffers::Share;
 use crate::actor::publish::retained_limits;
 use crate::actor::worker::hub::Local;
 use crate::actor::worker::queue::QueueItem;
@@ -21,8 +22,6 @@ use crate::mqtt::{Delivery, Message, Origin, QoS, ReasonCode, Source};
 use crate::replica::{ShardId, State};
 use crate::telemetry::RateLimited;
 
-/// The differing topics of all subscribers may take this part of the memory budget.
-const BUDGET_PARTS: u64 = 8;
 /// A new subscription can read a message before its change is reported. One that is older than this
 /// gets no entry, which keeps long scans cheap. At worst it is sent twice.
 const RECENT_MS: u64 = 1_000;
@@ -95,7 +94,7 @@ impl Local {
             (is_subscribing || !values.is_empty()) && self.mailbox(*connection).is_some()
         });
         if self.arbiter() == 0 {
-            node.correct_live(node.resources().budget_share(BUDGET_PARTS), |values| {
+            node.correct_live(node.resources().share(Share::Corrections), |values| {
                 values.tick(stored);
                 values.pass_barrier(barriers, |_| false);
                 // A live subscriber has one queue, and its values are recorded as they enter it.
@@ -145,7 +144,7 @@ impl Corrections {
             .sum();
         total.fetch_add(bytes, Ordering::Relaxed);
         total.fetch_sub(std::mem::replace(&mut self.bytes, bytes), Ordering::Relaxed);
-        let budget = node.resources().budget_share(BUDGET_PARTS);
+        let budget = node.resources().share(Share::Corrections);
         if total.load(Ordering::Relaxed) > budget && bytes > budget / node.hubs().len().max(1) {
             let behind = self
                 .by_connection

@@ -188,9 +188,19 @@ pub(crate) struct Page {
     /// The size of the whole page, including the messages that stay in memory.
     messages: usize,
     bytes: usize,
+    /// A message for the replicated queue that would make the page larger is left to the next one.
+    bytes_max: Option<usize>,
 }
 
 impl Page {
+    /// The page that a SUBACK waits for. It takes only what the cluster has room for.
+    pub(crate) fn within(bytes_max: usize) -> Self {
+        Self {
+            bytes_max: Some(bytes_max),
+            ..Self::default()
+        }
+    }
+
     pub(crate) fn has_searched_long(&self) -> bool {
         self.misses >= PAGE_MISSES
     }
@@ -435,7 +445,17 @@ impl RetainedFeed {
         {
             let mut through = range.through;
             let mut messages = range.messages.iter().peekable();
+            let mut last: Option<&Arc<Message>> = None;
             while let Some(message) = messages.next() {
+                if (page.bytes_max).is_some_and(|max| page.bytes + message.size_bytes() > max)
+                    && scan.wanted.is_queued(&scan.wanted.delivery(message))
+                {
+                    if let Some(last) = last {
+                        scan.cursor.after = Some(ByteString::from(&*last.topic));
+                    }
+                    return;
+                }
+                last = Some(message);
                 if scan.skipped.is_empty()
                     || !scan.skipped.remove(&self.hasher.hash_one(&*message.topic))
                 {

@@ -25,6 +25,7 @@ pub(crate) async fn store(
     let Some(cluster) = node.cluster() else {
         return false;
     };
+    let _charge = node.charge_page(&page).await;
     let command = Command::QueueRetained(Box::new(page));
     loop {
         let delay = match cluster.submit(shard, command.clone()).await {

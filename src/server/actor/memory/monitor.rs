@@ -2,31 +2,31 @@
 //! metrics and warnings.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 
+use super::buffers::Share;
+use super::charge::SAMPLE_INTERVAL;
+use super::state::{Level, MemoryStatus};
 use crate::actor::context::ServerContext;
-use crate::actor::flow::memory_room::{Level, MemoryStatus, WILL_COPIES};
 use crate::actor::mailbox::clock;
 use crate::cluster::Cluster;
 use crate::cluster::clock::sleep_aligned;
+use crate::config::MemoryMark;
 use crate::replica::NodeId;
 use crate::replica::footprint::Footprint;
 use crate::telemetry::{MemoryUse, memory_use};
 
 /// A release without this service ignores its messages.
 const SERVICE: &str = "memory";
-const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 /// Interval between reports to peers, unless the room changes.
 const REPORT_INTERVAL_MS: u64 = 1_000;
 /// A lower level is logged once it has lasted this long, because each connection moves the count.
 const SETTLE_MS: u64 = 5_000;
-/// Broadcasts that are not stored yet get this part of the memory budget.
-const BROADCAST_PARTS: u64 = 8;
 
-struct Monitor {
+struct Monitor<M> {
     node: Arc<ServerContext>,
+    measure: M,
     /// The last report, and its monotonic time.
     reported: Option<(MemoryStatus, u64)>,
     /// The level in the log, and when the node last had it.
@@ -35,6 +35,14 @@ struct Monitor {
 
 /// Takes the first sample at once. The result takes the others, until it is dropped.
 pub fn start(node: Arc<ServerContext>) -> impl Future<Output = ()> + Send {
+    start_with(node, |_| memory_use())
+}
+
+/// Like `start`. The simulator's `measure` derives the use of memory from the stored state.
+pub fn start_with(
+    node: Arc<ServerContext>,
+    measure: impl Fn(&Footprint) -> Option<MemoryUse> + Send + 'static,
+) -> impl Future<Output = ()> + Send {
     let receiver = Arc::downgrade(&node);
     node.serve_calls(SERVICE, move |from, body| {
         if let (Some(node), Ok(status)) = (receiver.upgrade(), serde_json::from_slice(&body)) {
@@ -45,6 +53,7 @@ pub fn start(node: Arc<ServerContext>) -> impl Future<Output = ()> + Send {
     });
     let mut monitor = Monitor {
         node,
+        measure,
         reported: None,
         logged: (Level::Ok, 0),
     };
@@ -57,29 +66,56 @@ pub fn start(node: Arc<ServerContext>) -> impl Future<Output = ()> + Send {
     }
 }
 
-impl Monitor {
+impl<M: Fn(&Footprint) -> Option<MemoryUse>> Monitor<M> {
     fn sample(&mut self) {
         let node = &self.node;
-        let (Some(cluster), Some(measured)) = (node.cluster(), memory_use()) else {
+        let Some(cluster) = node.cluster() else {
             return;
         };
-        let mono_ms = clock::now().mono_ms;
+        let stored = self.stored(cluster);
+        let Some(measured) = (self.measure)(&stored) else {
+            return;
+        };
+        let now = clock::now();
         let peers = cluster.peers();
-        let status = self.status(cluster, &peers, measured);
-        let room = node.memory_room();
-        room.sample((node.id(), status), &peers, mono_ms);
-        node.fit_buffers(room.spare_bytes());
-        node.memory().buffers.sample_sockets(measured.socket_bytes);
-        // Every node holds the broadcasts of all nodes.
-        node.limits
-            .broadcasts
-            .set_max(node.buffer_share(BROADCAST_PARTS) / (peers.len() + 1));
+        let members = cluster.members().len();
+        let status = self.status(stored, &peers, members, measured);
+        let admission = node.memory_room();
+        admission.sample((node.id(), status), &peers, members, now);
+        let buffers = &node.memory().buffers;
+        buffers.set_limit(measured.limit_bytes);
+        node.fit_buffers(admission.spare_bytes());
+        buffers.sample_sockets(measured.socket_bytes);
+        for (limit, share) in [
+            (&node.limits.broadcasts, Share::Broadcasts),
+            (&node.limits.uploads, Share::Uploads),
+        ] {
+            // Every node holds the messages of all nodes.
+            limit.set_max(node.buffer_limit(share) / (peers.len() + 1));
+        }
         self.set_gauges(&status);
-        self.log(&status, mono_ms);
-        self.report(&status, &peers, mono_ms);
+        self.log(&status, now.mono_ms);
+        self.report(&status, &peers, now.mono_ms);
     }
 
-    fn status(&self, cluster: &Cluster, peers: &[NodeId], measured: MemoryUse) -> MemoryStatus {
+    fn stored(&self, cluster: &Cluster) -> Footprint {
+        let shards = cluster.local_shards();
+        let mut stored: Footprint = shards.iter().map(|shard| shard.footprint()).sum();
+        if self.node.disk.is_absent() {
+            // The payloads, and a record for each item, are in memory too.
+            stored = stored + stored;
+            stored.queues += shards.iter().map(|shard| shard.stored_bytes()).sum::<u64>();
+        }
+        stored
+    }
+
+    fn status(
+        &self,
+        stored: Footprint,
+        peers: &[NodeId],
+        members: usize,
+        measured: MemoryUse,
+    ) -> MemoryStatus {
         let room = self.node.memory_room();
         let (own_connection_bytes, socket_bytes) = room.connection_bytes();
         let of_peers: u64 = peers
@@ -87,24 +123,20 @@ impl Monitor {
             .filter_map(|peer| Some(room.status_of(*peer)?.own_connection_bytes))
             .sum();
         // Dead members count, so that a failure does not change the result.
-        let survivors = (cluster.members().len() as u64).saturating_sub(1).max(1);
+        let survivors = (members as u64).saturating_sub(1).max(1);
         let after_failure = (own_connection_bytes + of_peers) / survivors;
-        let shards = cluster.local_shards();
-        let mut stored: Footprint = shards.iter().map(|shard| shard.footprint()).sum();
-        let will_copy_bytes = WILL_COPIES * stored.wills;
-        if self.node.disk.is_absent() {
-            // The payloads, and a record for each item, are in memory too.
-            stored = stored + stored;
-            stored.queues += shards.iter().map(|shard| shard.stored_bytes()).sum::<u64>();
-        }
+        let records = 1 + u64::from(self.node.disk.is_absent());
+        let will_copy_bytes = MemoryStatus::WILL_COPIES * stored.wills / records;
+        let mark = self.node.resources().memory_mark;
         MemoryStatus {
             limit_bytes: measured.limit_bytes,
-            mark_bytes: self.node.resources().memory_mark.of(measured.limit_bytes),
+            mark_bytes: mark.of(measured.limit_bytes),
             used_bytes: measured.used_bytes + socket_bytes + will_copy_bytes,
             stored,
             connection_bytes: after_failure.max(own_connection_bytes),
             own_connection_bytes,
             level: Level::Ok,
+            is_off: mark == MemoryMark::Off,
         }
         .with_level()
     }

@@ -1,8 +1,9 @@
-//! Bounds the memory of broadcasts that are on their way to their receivers.
+//! Bounds the memory of the messages that take much of it on their way to their receivers.
 //!
 //! A small message for thousands of stored queues takes megabytes on every node: in its commands,
 //! its unwritten entries and its reports. One that waits for its retention keeps the list of its
-//! receivers. Such messages wait for each other, and others pass them.
+//! receivers. And each shard assembles its own copy of a large payload. Messages of one such kind
+//! wait for each other, and others pass them.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -11,7 +12,7 @@ use std::sync::atomic::AtomicU32;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-use super::receiver_window::{Usage, Wait};
+use crate::actor::flow::receiver_window::{Usage, Wait};
 
 /// A message for this many queues is a broadcast.
 pub(crate) const QUEUES_MIN: usize = 128;
@@ -19,9 +20,9 @@ pub(crate) const QUEUES_MIN: usize = 128;
 pub(crate) const COPY_BYTES: usize = 512;
 const OVERRUN_FACTOR: usize = 4;
 
-/// The broadcasts that this node has admitted, and those that wait.
+/// The messages of one kind that this node has admitted, and those that wait.
 #[derive(Debug, Default)]
-pub(crate) struct Broadcasts {
+pub(crate) struct TransitLimit {
     state: Mutex<State>,
     /// Its address identifies this wait among those for receivers.
     key: AtomicU32,
@@ -30,22 +31,22 @@ pub(crate) struct Broadcasts {
 #[derive(Debug, Default)]
 struct State {
     bytes: usize,
-    /// `None` until the memory has been sampled. The last broadcast may exceed it.
+    /// `None` until the memory has been sampled. The last message may exceed it.
     max_bytes: Option<usize>,
-    /// Each publisher, with the bytes of its next broadcast.
+    /// Each publisher, with the bytes of its next message.
     waiting: VecDeque<(oneshot::Sender<u32>, usize)>,
 }
 
-/// Counts a broadcast until it is dropped.
+/// Counts a message until it is dropped.
 #[derive(Debug)]
 pub(crate) struct Permit {
-    broadcasts: Arc<Broadcasts>,
+    limit: Arc<TransitLimit>,
     bytes: usize,
-    /// The broadcast could not wait, and is so far beyond the limit that it must be refused.
+    /// The message could not wait, and is so far beyond the limit that it must be refused.
     pub(crate) is_overrun: bool,
 }
 
-impl Broadcasts {
+impl TransitLimit {
     /// Admits a message that takes `bytes` on its way. `has_turn` is `None` if it cannot wait.
     pub(crate) fn admit(
         self: &Arc<Self>,
@@ -71,10 +72,22 @@ impl Broadcasts {
             .is_some_and(|max| state.bytes / OVERRUN_FACTOR > max);
         state.bytes += bytes;
         Ok(Permit {
-            broadcasts: Arc::clone(self),
+            limit: Arc::clone(self),
             bytes,
             is_overrun,
         })
+    }
+
+    /// Like `admit`, for a caller that waits in its own task.
+    pub(crate) async fn turn(self: &Arc<Self>, bytes: usize) -> Permit {
+        let mut has_turn = false;
+        loop {
+            let turn = match self.admit(bytes, Some(has_turn)) {
+                Ok(permit) => return permit,
+                Err(wait) => wait.turn,
+            };
+            has_turn = turn.await.is_ok();
+        }
     }
 
     /// Call it regularly: it also passes on the turn of a publisher that has not used it.
@@ -105,7 +118,7 @@ impl State {
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        let mut state = self.broadcasts.state.lock();
+        let mut state = self.limit.state.lock();
         state.bytes -= self.bytes;
         state.resume();
     }
@@ -117,17 +130,17 @@ mod tests {
 
     #[test]
     fn broadcasts_above_the_limit_pass_one_at_a_time_in_order() {
-        let broadcasts = Arc::<Broadcasts>::default();
-        broadcasts.set_max(COPY_BYTES);
-        let offer = |has_turn| broadcasts.admit(10 * COPY_BYTES, Some(has_turn));
+        let limit = Arc::<TransitLimit>::default();
+        limit.set_max(COPY_BYTES);
+        let offer = |has_turn| limit.admit(10 * COPY_BYTES, Some(has_turn));
         let first = offer(false).unwrap();
         let [gone, mut second, mut third] = [(); 3].map(|()| offer(false).unwrap_err().turn);
-        assert!(!first.is_overrun && broadcasts.admit(1, None).unwrap().is_overrun);
+        assert!(!first.is_overrun && limit.admit(1, None).unwrap().is_overrun);
         drop((gone, first));
         assert!(second.try_recv().is_ok() && third.try_recv().is_err());
         assert!(offer(false).is_err(), "a newcomer waits behind the others");
         // The second publisher does not use its turn.
-        broadcasts.set_max(COPY_BYTES);
+        limit.set_max(COPY_BYTES);
         assert!(third.try_recv().is_ok() && offer(true).is_ok());
     }
 }
