@@ -214,3 +214,33 @@ async fn an_empty_list_of_triggers_refuses_the_start_also_of_an_add_on_that_is_o
         );
     }
 }
+
+#[tokio::test]
+async fn times_and_versions_rise_through_takeovers_and_restarts_in_memory() {
+    let _permit = acquire(Weight::Node);
+    let mut node = Node::new(Config {
+        more: "<persistence><mode>in-memory</mode></persistence>".to_owned(),
+        ..Config::default()
+    });
+    let mut last = (0, 0);
+    for _ in 0..2 {
+        node.start();
+        let filter = "$client-events/all/client-id/car";
+        let mut watcher = Client::subscribed(node.mqtt(), &Options::v5("w"), &[filter]).await;
+        let mut connections = Vec::new();
+        for options in [Options::v5("car"), Options::v5("car").persistent()] {
+            for _ in 0..3 {
+                connections.push(Client::connect(node.mqtt(), &options).await);
+            }
+        }
+        for _ in 0..2 * connections.len() - 1 {
+            let message = watcher.message().await;
+            let time = Event::of(&message).json["Timestamp"].as_u64().unwrap();
+            let next = (time, split_version(&message).1);
+            assert!(last.0 < next.0 && last.1 < next.1, "{last:?}, {next:?}");
+            last = next;
+        }
+        node.kill();
+    }
+    assert!(last.1 < 1 << f64::MANTISSA_DIGITS);
+}

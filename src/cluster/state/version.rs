@@ -42,7 +42,8 @@ impl ClusterState {
         if self.is_raising() {
             return Some("the new cluster's protocol version".to_owned());
         }
-        let has_rules = |shard: &Arc<Shard>| is_supported(shard.state.read().configured().0);
+        let version = self.cluster_version();
+        let has_rules = |shard: &Arc<Shard>| shard.state.read().configured().0 >= version;
         (self.hooks.grace_period_s().is_some() && !self.shards.iter().all(has_rules))
             .then(|| "the shards to take the rules of the cluster version".to_owned())
     }

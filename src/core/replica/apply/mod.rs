@@ -55,7 +55,7 @@ impl State {
         let now_ms = proposal.at_ms.max(self.head.last_at_ms);
         self.head.last_at_ms = now_ms;
         self.dirty.mark(RecordKey::Head);
-        self.presence.begin_entry(index, &mut self.dirty);
+        self.begin_presence(index, now_ms);
         self.queue_events.clear();
         let mut scope = Scope::new(index, now_ms);
         scope.out.answers.reserve(

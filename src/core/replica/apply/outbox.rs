@@ -15,6 +15,7 @@ use crate::replica::message::{
     is_awaited, marked_without_content, place, with_payload, without_content,
 };
 use crate::replica::outbox::OutboxEvent;
+use crate::replica::presence::Stamp;
 use crate::replica::queues::Slot;
 use crate::replica::records::{Position, QueueOwner, RecordKey};
 use crate::replica::sessions::reported;
@@ -54,16 +55,16 @@ impl State {
         scope: &mut Scope,
         event: LifecycleEvent,
         facts: Arc<ConnectionFacts>,
-        version: u64,
+        stamp: Stamp,
         ended_on: Option<EndedOn>,
     ) {
         let lifecycle = Lifecycle {
             event,
-            at_ms: scope.now_ms,
+            at_ms: stamp.at_ms,
             facts,
             rendered: RenderedOnce::default(),
         }
-        .with_version(version)
+        .with_version(stamp.version)
         .with_ended_on(ended_on);
         if scope.bypass_outbox {
             let (node, incarnation, _) = scope.origin;

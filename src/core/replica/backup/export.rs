@@ -208,6 +208,7 @@ impl<'a> Exporter<'a> {
             | RecordKey::Window(_)
             | RecordKey::Interrupted(_)
             | RecordKey::AssumedSent(_)
+            | RecordKey::EndedAhead(_)
             | RecordKey::Unconfirmed(_)
             | RecordKey::Held(_)
             | RecordKey::GroupEpoch(_)

@@ -14,9 +14,10 @@ use serde::{Deserialize, Serialize};
 use super::status::{Presence, Stamp, Status};
 use crate::replica::records::{DirtyRecords, RecordError, RecordKey, decode, encode};
 
-/// The versions of a log entry begin above its index times this. An entry with more changes takes
-/// those of the next entries. A version stays exact in JavaScript for nine trillion entries.
-const VERSIONS_PER_ENTRY: u64 = 1_000;
+/// The versions of a log entry begin above its tick times this. A tick with more changes takes the
+/// versions of the next ticks. With milliseconds as ticks, a version stays exact in JavaScript
+/// until the year 2255.
+const VERSIONS_PER_TICK: u64 = 1_000;
 const RECENT_BYTES_MAX: usize = 4 << 20;
 
 /// The part that is stored with the shard's head. The order of the fields is part of the data
@@ -62,17 +63,23 @@ impl PresenceLog {
         self.versions
     }
 
-    pub(crate) fn begin_entry(&mut self, index: u64, dirty: &mut DirtyRecords) {
+    /// `tick` is the entry's time in milliseconds, or its index.
+    pub(crate) fn begin_entry(&mut self, tick: u64, dirty: &mut DirtyRecords) {
         self.versions.last = self
             .versions
             .last
-            .max(index.saturating_mul(VERSIONS_PER_ENTRY));
+            .max(tick.saturating_mul(VERSIONS_PER_TICK));
         if !std::mem::replace(&mut self.has_versions, true) || !self.is_read() {
             while self.forget_oldest_ended(dirty) {}
             self.recent = VecDeque::new();
             self.recent_bytes = 0;
             self.skip_to_last();
         }
+    }
+
+    /// Whether a change has taken a version of this tick, or of a later one.
+    pub(crate) fn has_change_in(&self, tick: u64) -> bool {
+        self.versions.last > tick.saturating_mul(VERSIONS_PER_TICK)
     }
 
     pub(crate) fn is_read(&self) -> bool {

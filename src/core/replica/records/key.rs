@@ -89,6 +89,8 @@ pub(crate) enum RecordKey {
     Interrupted(ByteString),
     /// See `AssumedSent`; since cluster version 10.
     AssumedSent(ByteString),
+    /// See `EndedAhead`; since cluster version 11.
+    EndedAhead(ByteString),
     Group(GroupId),
     Entry(QueueOwner, u64),
     /// The nodes that declare a shared subscription.
@@ -158,6 +160,7 @@ const HELD: u8 = 0x28;
 const GROUP_EPOCH: u8 = 0x29;
 const FIRST_GROUP_SEQ: u8 = 0x2A;
 const GROUP_EXCESS: u8 = 0x2B;
+const ENDED_AHEAD: u8 = 0x2E;
 const ASSUMED_SENT: u8 = 0x2F;
 const RETAINED: u8 = 0x30;
 const CLAIM: u8 = 0x31;
@@ -250,6 +253,7 @@ impl RecordKey {
             Self::Assigned(client, seq) => joined(ASSIGNED, &[client.as_ref(), &seq.to_be_bytes()]),
             Self::CutOff(CutOffRecord::Counts(number)) => joined(CUT_OFF, &[&number.to_be_bytes()]),
             Self::CutOff(CutOffRecord::Missing(client)) => joined(MISSING, &[client.as_ref()]),
+            Self::EndedAhead(client) => joined(ENDED_AHEAD, &[client.as_ref()]),
             Self::AssumedSent(client) => joined(ASSUMED_SENT, &[client.as_ref()]),
             Self::Interrupted(client) => joined(INTERRUPTED, &[client.as_ref()]),
             Self::Unconfirmed(client) => joined(UNCONFIRMED, &[client.as_ref()]),
@@ -360,6 +364,7 @@ impl RecordKey {
                     .map_err(|_| "the number has the wrong size")?,
             ))),
             MISSING => Self::CutOff(CutOffRecord::Missing(name(rest)?)),
+            ENDED_AHEAD => Self::EndedAhead(name(rest)?),
             ASSUMED_SENT => Self::AssumedSent(name(rest)?),
             INTERRUPTED => Self::Interrupted(name(rest)?),
             UNCONFIRMED => Self::Unconfirmed(name(rest)?),

@@ -7,6 +7,7 @@ mod checkpoint;
 mod consumer;
 mod cut_off;
 mod due_wills;
+mod ended_ahead;
 mod ending;
 mod interrupted;
 mod keep_expired;

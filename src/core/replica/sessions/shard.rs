@@ -9,6 +9,7 @@ use super::checkpoint::Checkpoint;
 use super::consumer::{is_internal, name_of};
 use super::cut_off::CutOffs;
 use super::due_wills::DueWills;
+use super::ended_ahead::EndedAhead;
 use super::keep_expired::reservation;
 use super::layout::Layout;
 use super::lifetime::Lifetime;
@@ -39,6 +40,7 @@ pub(crate) struct Sessions {
     /// The offline sessions whose deadlines restart after an outage.
     pub interrupted: BTreeSet<ByteString>,
     pub assumed_sent: AssumedSent,
+    pub ended_ahead: EndedAhead,
     pub cut_offs: CutOffs,
     pub(super) shared_names: SharedNames,
 

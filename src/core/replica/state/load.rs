@@ -77,6 +77,10 @@ impl State {
                 self.owner(key, &client)?;
                 self.sessions.interrupted.insert(client);
             }
+            RecordKey::EndedAhead(client) => {
+                let at_ms = decode(key, value)?;
+                self.sessions.ended_ahead.0.insert(client, at_ms);
+            }
             RecordKey::AssumedSent(client) => {
                 self.owner(key, &client)?;
                 let known_seq = decode(key, value)?;

@@ -90,6 +90,7 @@ fn keys_are_read_back_as_they_were_written() {
         RecordKey::Assigned("c".into(), 0x6162),
         RecordKey::Window("c".into()),
         RecordKey::AssumedSent("c".into()),
+        RecordKey::EndedAhead("c".into()),
         RecordKey::Ended(0x6162),
         RecordKey::Declared(group("g", "t")),
         RecordKey::MemberWait,

@@ -60,6 +60,7 @@ impl State {
                 .chain(self.session_records())
                 .chain(self.group_records())
                 .chain(self.excesses.records())
+                .chain(self.sessions.ended_ahead.records())
                 .chain(self.sessions.assumed_sent.records())
                 .chain(retained)
                 .chain(claims)
@@ -258,6 +259,7 @@ impl State {
                 .interrupted
                 .contains(client)
                 .then(|| encode(&())),
+            RecordKey::EndedAhead(client) => self.sessions.ended_ahead.0.get(client).map(encode),
             RecordKey::AssumedSent(client) => self.sessions.assumed_sent.0.get(client).map(encode),
             RecordKey::Window(client) => Some(encode(
                 &self

@@ -170,6 +170,7 @@ impl State {
                 | RecordKey::CutOff(_)
                 | RecordKey::Interrupted(_)
                 | RecordKey::AssumedSent(_)
+                | RecordKey::EndedAhead(_)
                 | RecordKey::Held(_)
                 | RecordKey::GroupEpoch(_)
                 | RecordKey::FirstGroupSeq

@@ -75,7 +75,7 @@ impl State {
         self.sessions
             .cut_offs
             .connected(client, command.connection, scope.now_ms, &mut self.dirty);
-        let version = self.change_presence(scope, client, Status::Connected, None);
+        let stamp = self.change_presence(scope, client, Status::Connected, None);
         scope.emit(Event::Connected {
             client: client.clone(),
             connection: command.connection,
@@ -88,7 +88,7 @@ impl State {
             let event = LifecycleEvent::Connected {
                 user_properties: command.own_user_properties(),
             };
-            self.raise_lifecycle(scope, event, command.facts.clone(), version, None);
+            self.raise_lifecycle(scope, event, command.facts.clone(), stamp, None);
         }
         Outcome::Connected(Box::new(ConnectOutcome {
             session_present,

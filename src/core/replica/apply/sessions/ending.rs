@@ -175,7 +175,7 @@ impl State {
         } else {
             Status::Offline
         };
-        let version = self.change_presence(
+        let stamp = self.change_presence(
             scope,
             client,
             status,
@@ -199,7 +199,7 @@ impl State {
                 initiator: ending.initiator,
                 reason_code: ending.reason_code,
             };
-            self.raise_lifecycle(scope, event, facts, version, ended_on);
+            self.raise_lifecycle(scope, event, facts, stamp, ended_on);
         }
         if ended.session_ends {
             self.discard_session(

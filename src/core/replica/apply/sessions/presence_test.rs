@@ -6,13 +6,15 @@ use std::sync::Arc;
 use bytestring::ByteString;
 use proptest::prelude::*;
 
-use crate::replica::command::{Command, ConnectCommand};
+use crate::replica::command::{Command, ConnectCommand, Extension, TakeOver};
 use crate::replica::event::Position;
 use crate::replica::outbox::OutboxEvent;
 use crate::replica::presence_read::{Presence, PresenceCursor, Start, Status, TooFarBehind};
+use crate::replica::records::RecordKey;
+use crate::replica::since;
 use crate::replica::state::State;
 use crate::replica::testing::{Bench, Disk, LEADER, connect, disconnect, on};
-use crate::signal::Initiator;
+use crate::signal::{Initiator, Lifecycle};
 
 const PLENTY: usize = 64 << 20;
 
@@ -72,18 +74,121 @@ fn statuses(states: &[Presence]) -> Vec<Status> {
     states.iter().map(|presence| presence.status).collect()
 }
 
-fn event_versions(state: &State) -> Vec<u64> {
+fn of_events(state: &State, field: impl Fn(&Lifecycle) -> u64) -> Vec<u64> {
     let events = state.outbox_after(Position::default(), usize::MAX);
     events
         .iter()
         .filter_map(|(_, event)| {
             if let OutboxEvent::Lifecycle(it) = &**event {
-                Some(it.version())
+                Some(field(it))
             } else {
                 None
             }
         })
         .collect()
+}
+
+fn event_versions(state: &State) -> Vec<u64> {
+    of_events(state, Lifecycle::version)
+}
+
+fn configure(bench: &mut Bench, version: u16) {
+    let grace_s = 0;
+    bench.run(Extension::Configure { version, grace_s }.into());
+}
+
+fn timed(now_ms: u64) -> Bench {
+    let mut bench = watched(PLENTY);
+    configure(&mut bench, since::TIMED_VERSIONS);
+    bench.now_ms = now_ms;
+    bench
+}
+
+#[test]
+fn versions_rise_through_an_upgrade_and_in_a_later_cluster_and_are_exact_in_javascript() {
+    const YEAR_2200_MS: u64 = 7_258_118_400_000;
+    let mut old = watched(PLENTY);
+    old.now_ms = YEAR_2200_MS;
+    configure(&mut old, since::TIMED_VERSIONS - 1);
+    old.connect(connect("a", on(1, 1, 1)));
+    old.connect(connect("a", on(1, 1, 2)));
+    assert_eq!(event_versions(&old.state), [3_001, 4_001, 4_002]);
+    assert_eq!(of_events(&old.state, |it| it.at_ms), [YEAR_2200_MS; 3]);
+    configure(&mut old, since::TIMED_VERSIONS);
+    old.run(disconnect("a", on(1, 1, 2), false));
+
+    let mut new = timed(YEAR_2200_MS + 1);
+    new.connect(connect("a", on(1, 1, 1)));
+    let versions = [event_versions(&old.state), event_versions(&new.state)].concat();
+    assert!(versions.is_sorted_by(|a, b| a < b), "{versions:?}");
+    assert_eq!(versions.len(), 5);
+    assert!(versions[4] < 1 << f64::MANTISSA_DIGITS);
+}
+
+#[test]
+fn a_connection_that_ends_another_begins_a_millisecond_later() {
+    for clean_start in [false, true] {
+        for take_over in [TakeOver::Any, TakeOver::Lost(on(1, 1, 1))] {
+            let mut bench = timed(2_000_000);
+            bench.connect(connect("a", on(1, 1, 1)));
+            bench.now_ms += 50;
+            bench.connect(ConnectCommand {
+                clean_start,
+                take_over,
+                ..connect("a", on(2, 1, 1))
+            });
+            assert_eq!(
+                of_events(&bench.state, |it| it.at_ms),
+                [2_000_000, 2_000_050, 2_000_051]
+            );
+            assert_eq!(bench.state.presence_of("a").unwrap().since_ms, 2_000_051);
+        }
+    }
+}
+
+#[test]
+fn the_record_of_a_session_that_ended_ahead_of_the_time_lasts_until_that_time_has_passed() {
+    let mut bench = timed(2_000_000);
+    bench.run(clean("a", 1));
+    bench.run(disconnect("a", on(1, 1, 1), false));
+    let key = RecordKey::EndedAhead("a".into()).encode();
+    let value = |bench: &Bench| Some(bench.state.records().find(|it| it.0 == key)?.1);
+    assert_eq!(key, b"\x2ea");
+    bench.pass(1);
+    assert_eq!(value(&bench).unwrap(), b"\x01\xfc\x81\x84\x1e\0");
+    bench.pass(1);
+    assert_eq!(value(&bench), None);
+}
+
+proptest! {
+    #[test]
+    fn each_event_of_a_client_is_later_than_its_last_also_after_a_restart(
+        steps in prop::collection::vec((0..3_u64, any::<[bool; 4]>()), 1..40),
+    ) {
+        let mut bench = timed(2_000_000);
+        let disk = Disk::default();
+        let mut number = 0;
+        for (pause_ms, [connects, clean_start, is_persistent, restarts]) in steps {
+            bench.now_ms += pause_ms;
+            if connects {
+                number += 1;
+                bench.connect(ConnectCommand {
+                    clean_start,
+                    session_expiry_interval_s: u32::from(is_persistent),
+                    ..connect("a", on(1, 1, number))
+                });
+            } else {
+                bench.run(disconnect("a", on(1, 1, number), false));
+            }
+            disk.write(&mut bench.state);
+            if restarts {
+                bench.state = disk.load_whole();
+            }
+        }
+        for values in [of_events(&bench.state, |it| it.at_ms), event_versions(&bench.state)] {
+            prop_assert!(values.is_sorted_by(|a, b| a < b), "{values:?}");
+        }
+    }
 }
 
 #[test]
