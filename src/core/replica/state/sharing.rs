@@ -45,8 +45,9 @@ enum Share {
     Message(usize),
 }
 
+/// The two lengths of each user property count too, because its strings can be empty.
 fn header_bytes(message: &Message) -> usize {
-    message.size_bytes() - message.payload.len()
+    message.size_bytes() - message.payload.len() + 2 * message.user_properties.len()
 }
 
 fn is_small(message: &Message) -> bool {
