@@ -8,6 +8,7 @@ pub mod evidence;
 pub mod frozen_arbiters;
 pub mod hashes;
 pub mod http;
+pub mod jobs;
 pub mod jwt;
 pub mod kit;
 pub mod large;

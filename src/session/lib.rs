@@ -55,11 +55,13 @@ pub use effect::{
     WillRegistration,
 };
 #[doc(hidden)]
-pub use interface::activity::{Activity, Denial, Fault, FaultKind, Reports};
+pub use interface::activity::{Activity, Denial, Fault, FaultKind, RefusedDelivery, Reports};
 pub use interface::auth_input::{AuthInput, Stage};
 pub use lazy_box::LazyBox;
 pub use limits::alias_memory::AliasMemory;
 pub use machine::{Machine, Now};
+#[doc(hidden)]
+pub use outbound::refused::{KeptMemory, KeptMessage};
 pub use settings::{KeepAlivePolicy, RefuseConnections, ServerReference, SessionSettings};
 
 #[doc(hidden)]

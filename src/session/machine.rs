@@ -27,6 +27,7 @@ use crate::limits::switches::{Switch, Switches};
 use crate::mqtt::codec::DecodeError;
 use crate::mqtt::packet::{Connect, PacketId};
 use crate::mqtt::{Delivery, Packet, ProtocolVersion, PublishRefusal, ReasonCode, Source};
+use crate::outbound::refused::KeptMessage;
 use backlog::{Backlog, Input};
 
 pub use crate::interface::now::Now;
@@ -632,6 +633,15 @@ impl Machine {
         is_sent
     }
 
+    /// Keeps the message of the last PUBLISH with QoS 1 or 2 that was not from `Source::Queue`,
+    /// until the client accepts or refuses it.
+    #[doc(hidden)]
+    pub fn keep_last_sent(&mut self, message: KeptMessage) {
+        if let State::Connected(connected) = &mut self.state {
+            connected.outbound.keep_last_sent(message);
+        }
+    }
+
     /// Resends PUBREL for a resumed queue entry whose PUBREC is stored [MQTT-4.4.0-1]. It counts
     /// against the send window.
     pub fn resume_release(&mut self, seq: u64, _now: Now, out: &mut Vec<Effect>) {
@@ -945,6 +955,9 @@ impl Machine {
         let skips_backlog = input.is_acknowledgement_or_ping();
         match input {
             Input::Packet(packet, is_bridged) => {
+                if let Some(refused) = connected.outbound.refused_by(&packet) {
+                    self.reports.get_mut().refused_delivery = Some(refused);
+                }
                 let next = connected.handle(packet, is_bridged, now, out);
                 let refusal = connected.inbound.refusal.take();
                 if connected.access.get().is_some() && !skips_backlog {

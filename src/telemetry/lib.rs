@@ -16,6 +16,7 @@ use troupemq_core::signal;
 use troupemq_mqtt as mqtt;
 
 pub mod addon_counter;
+mod backlog_metrics;
 mod compat;
 #[doc(hidden)]
 pub mod damage_metrics;

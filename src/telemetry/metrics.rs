@@ -226,9 +226,13 @@ impl Metrics {
         }
     }
 
-    /// Like `dropped_because`. It also counts a message that its receiver may not read as removed.
+    /// Like `dropped_because`. It also counts a message that its receiver may not read as removed,
+    /// and has a counter for refusals.
     #[doc(hidden)]
     pub fn dropped(&self, dropped: &crate::signal::Dropped) {
+        if dropped.is_refused() {
+            return self.vitals.deliveries_refused_total.inc();
+        }
         self.dropped_because(dropped.reason);
         if dropped.is_withheld() {
             self.removed

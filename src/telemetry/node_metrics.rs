@@ -1,6 +1,6 @@
 //! `troupemq_*` metrics of a node's threads, disk, queues, peer links and failovers.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use parking_lot::Mutex;
 use prometheus::{
@@ -8,6 +8,7 @@ use prometheus::{
     Registry,
 };
 
+use super::backlog_metrics::BacklogMetrics;
 use super::distribution::Distribution;
 use super::histogram::{Histogram, MESSAGES, SECONDS};
 use super::native_metrics::{added, counter};
@@ -48,6 +49,8 @@ pub struct NodeMetrics {
     state_bytes: IntGauge,
     log_bytes_appended_total: IntCounter,
     queues: Distribution,
+    backlogs: BacklogMetrics,
+    pub(super) deliveries_refused_total: IntCounter,
     failovers: Distribution,
     quorum_margin: IntGauge,
     unreachable_voters: IntGauge,
@@ -137,6 +140,12 @@ impl NodeMetrics {
                 ),
                 MESSAGES,
                 Some(("queue", &QUEUES)),
+            )?,
+            backlogs: BacklogMetrics::register(registry)?,
+            deliveries_refused_total: counter(
+                registry,
+                "deliveries_refused_total",
+                "Messages that were dropped because a subscriber refused them in PUBACK or PUBREC.",
             )?,
             failovers: Distribution::register(
                 registry,
@@ -288,6 +297,12 @@ impl NodeMetrics {
         awaited: Option<&[String]>,
     ) {
         self.version.set(version, members, awaited);
+    }
+
+    /// Sets the backlog of each declared shared subscription, by its full name.
+    #[doc(hidden)]
+    pub fn set_backlogs(&self, backlogs: BTreeMap<String, i64>) {
+        self.backlogs.set(backlogs);
     }
 
     /// Sets the queue lengths of sessions and of shared subscriptions.

@@ -9,6 +9,7 @@ use troupemq_mqtt::QoS;
 use super::{add_api, get};
 use crate::harness::client::{Client, Options, publish};
 use crate::harness::config::Config;
+use crate::harness::jobs::refuse;
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 use crate::harness::rbac::{Rbac, User};
@@ -114,4 +115,43 @@ async fn an_expired_certificate_failed_logins_and_a_slow_receiver_are_listed() {
     );
     publishing.abort();
     reading.abort();
+}
+
+#[tokio::test]
+async fn a_group_is_listed_while_its_message_keeps_returning() {
+    const GROUP: &str = "$share/resize/jobs";
+    let _permit = acquire(Weight::Node);
+    let mut config = Config::default();
+    let api = add_api(&mut config, "");
+    let node = Node::ready(config);
+    let listed = || -> Option<Value> {
+        let overview = get(api, "management/overview");
+        let mut items = overview["attention"].as_array()?.iter();
+        let item = items.find(|item| item["kind"] == "MESSAGE_RETURNING")?;
+        Some(item["names"].clone())
+    };
+    let options = Options::v5("worker").manual_ack();
+    let mut worker = Client::subscribed(node.mqtt(), &options, &[GROUP]).await;
+    let mut source = Client::connect(node.mqtt(), &Options::v5("source")).await;
+    source.publish("jobs", b"bad", QoS::AtLeastOnce).await;
+    for _ in 0..3 {
+        worker.message().await;
+        worker.reset();
+        worker = Client::subscribed(node.mqtt(), &options, &[GROUP]).await;
+    }
+    assert_eq!(
+        wait::until("the group is listed", SOON, listed),
+        json!([GROUP])
+    );
+    assert!(node.stderr().contains("a message keeps returning"));
+
+    let job = worker.message().await;
+    refuse(&mut worker, &job, None).await;
+    wait::until("the group is not listed", SOON, || {
+        listed().is_none().then_some(())
+    });
+    let undelivered = get(api, "mqtt/undelivered")["items"].take();
+    let mut reasons = undelivered.as_array().unwrap().iter();
+    let refused = reasons.find(|it| it["reason"] == "Refused By Subscriber");
+    assert_eq!(refused.unwrap()["examples"][0]["receiver"], "worker");
 }

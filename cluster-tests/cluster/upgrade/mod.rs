@@ -6,6 +6,7 @@
 mod dead_member;
 mod upgrade_records;
 mod upgrade_services;
+mod workers;
 
 use std::collections::HashSet;
 use std::fs;

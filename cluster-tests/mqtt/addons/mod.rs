@@ -14,6 +14,7 @@ mod manifest;
 mod metrics;
 mod nesting;
 mod prevented;
+mod refused;
 mod silent;
 mod slow_subscriber;
 mod sys_topics;

@@ -14,6 +14,8 @@
 //!
 //! `keyed` has the other way to choose, which keeps related entries with one member.
 
+#[doc(hidden)]
+pub mod delivery_count;
 mod key_order;
 mod keyed;
 mod members;
@@ -52,6 +54,8 @@ pub struct Dispatcher {
     in_flight: BTreeMap<u64, (MemberKey, usize)>,
     /// Those of them that were recovered and have not been offered. Their size counts as 0.
     unread: BTreeSet<u64>,
+    /// For each entry that a member has left with, the number of such members.
+    abandoned: BTreeMap<u64, u32>,
     /// A member has returned a recalled entry in this interval.
     has_recalled: bool,
     members: Members,
@@ -132,6 +136,8 @@ impl Dispatcher {
             );
         }
         for (seq, (_, bytes)) in &freed {
+            let members = self.abandoned.entry(*seq).or_default();
+            *members = members.saturating_add(1);
             self.wait(*seq, *bytes);
         }
         for (seq, bytes) in std::mem::take(&mut self.skipped) {
@@ -312,6 +318,7 @@ impl Dispatcher {
             keys.remove(seq);
         }
         self.unread.remove(&seq);
+        self.abandoned.remove(&seq);
         match self.take_back(seq) {
             Some((member, _)) => member.finished(),
             None => self.remove_undispatched(seq),
@@ -330,6 +337,7 @@ impl Dispatcher {
         let mut were_in_flight = true;
         for seq in seqs {
             self.unread.remove(seq);
+            self.abandoned.remove(seq);
             let Some((member, _)) = self.take_back(*seq) else {
                 self.remove_undispatched(*seq);
                 were_in_flight = false;
@@ -398,6 +406,13 @@ impl Dispatcher {
     /// The member that has an entry in flight.
     pub fn holder(&self, seq: u64) -> Option<MemberKey> {
         self.in_flight.get(&seq).map(|(key, _)| *key)
+    }
+
+    /// The number of members that have left with an entry in flight. One that returned it unsent
+    /// does not count.
+    #[doc(hidden)]
+    pub fn earlier_deliveries(&self, seq: u64) -> u32 {
+        self.abandoned.get(&seq).copied().unwrap_or(0)
     }
 
     /// The highest entry in flight.

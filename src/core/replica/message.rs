@@ -60,7 +60,7 @@ pub(super) fn without_content(message: &Message) -> Message {
 }
 
 /// Like `without_content`, for a report that is republished.
-pub(super) fn marked_without_content(message: &Message) -> Arc<Message> {
+pub fn marked_without_content(message: &Message) -> Arc<Message> {
     let user_properties = vec![(
         ByteString::from_static(CONTENT_OMITTED),
         ByteString::from_static("true"),

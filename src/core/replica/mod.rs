@@ -57,6 +57,8 @@ pub use event::{Event, OutboxEvent, Outcome, Position};
 pub use ids::{ConnectionRef, Incarnation, NodeId, ShardId};
 pub use message::CONTENT_OMITTED;
 #[doc(hidden)]
+pub use message::marked_without_content;
+#[doc(hidden)]
 pub use payloads::StoredPayload;
 pub use queues::{Fetch, Found, IN_FLIGHT_MAX, QueueRead, StoredLimits};
 #[doc(hidden)]

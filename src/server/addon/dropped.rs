@@ -7,6 +7,7 @@ use super::render::{
 use super::settings::AddonSettings;
 use crate::mqtt::{GroupId, QoS};
 use crate::signal::namespace::{Annotation, Namespace};
+use crate::signal::refused_delivery::Refusal;
 use crate::signal::removal::RemovalReason;
 use crate::signal::{DropReason, Dropped, Receiver};
 use crate::telemetry::AddonCounter;
@@ -16,15 +17,25 @@ pub(super) fn render(dropped: &Dropped, settings: &AddonSettings, now_ms: u64) -
     if !settings.dropped {
         return rendered(Ok(None), counts, None);
     }
-    let properties = properties(
+    let (refusal, unmarked) = Refusal::split(dropped).unzip();
+    let mut properties = properties(
         &dropped.receiver,
-        names_member(dropped),
-        dropped.reason_text(),
+        refusal.is_some() || names_member(dropped),
+        dropped.cause_text(),
         dropped.at_ms,
     );
+    if let Some(refusal) = refusal {
+        let code = refusal.reason_code.to_string().into();
+        properties.push(("troupemq-reason-code", code));
+        properties.extend(
+            refusal
+                .reason_string
+                .map(|it| ("troupemq-reason-string", it)),
+        );
+    }
     let outcome = republish(
         Namespace::Dropped,
-        &dropped.message,
+        unmarked.as_ref().unwrap_or(&dropped.message),
         dropped.qos,
         properties,
         settings,

@@ -1,10 +1,12 @@
 //! What a connection has done, and what it was denied, for the diagnosis of a client.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use bytestring::ByteString;
 
-use crate::mqtt::{PublishRefusal, QoS, ReasonCode};
+use crate::mqtt::{Message, PublishRefusal, QoS, ReasonCode};
+use crate::signal::refused_delivery::Refusal;
 
 /// The most denials that wait for the caller.
 const DENIALS_MAX: usize = 64;
@@ -39,6 +41,16 @@ pub struct Denial {
     pub by_service: bool,
 }
 
+/// A delivery that the client has refused.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RefusedDelivery {
+    pub refusal: Refusal,
+    pub qos: QoS,
+    /// See `Machine::keep_last_sent`.
+    pub message: Option<Arc<Message>>,
+}
+
 /// What the machine has refused since the caller last asked.
 #[derive(Debug, Default)]
 #[non_exhaustive]
@@ -49,6 +61,8 @@ pub struct Reports {
     /// The refusals before the one that `Machine::take_refusal` returns.
     pub refusals: Vec<PublishRefusal>,
     pub fault: Option<Fault>,
+    /// The details of the last `Effect::Acknowledge` for a failing PUBACK or PUBREC.
+    pub refused_delivery: Option<RefusedDelivery>,
 }
 
 impl Reports {

@@ -132,8 +132,16 @@ impl MountPoint {
             return Some(topic.slice_ref(own));
         }
         let own = self.strip_topic(topic)?.into_owned();
+        // The broker names the client that refused a message before it gives the Reason String.
+        let mut is_of_own_client = false;
         let stripped = |(name, value): (ByteString, ByteString)| {
-            self.strip_property(&name, value).map(|value| (name, value))
+            let value = self.strip_property(&name, value);
+            match &*name {
+                "hmq-drop-client" => is_of_own_client = value.is_some(),
+                "troupemq-reason-string" if !is_of_own_client => return None,
+                _ => {}
+            }
+            Some((name, value?))
         };
         *properties = std::mem::take(properties)
             .into_iter()

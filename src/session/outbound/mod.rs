@@ -12,6 +12,7 @@
 //! would leave the message in the send window for as long as the connection lasts.
 
 mod in_flight;
+pub(crate) mod refused;
 pub(crate) mod sent_alias;
 
 #[cfg(test)]
@@ -21,6 +22,7 @@ use std::num::NonZeroU16;
 
 use bytes::BytesMut;
 use bytestring::ByteString;
+use troupemq_core::queue::dispatch::delivery_count;
 
 use crate::interface::effect::{AckOutcome, Effect};
 use crate::interface::now::Now;
@@ -31,6 +33,7 @@ use crate::mqtt::packet::{PacketId, Publish, PublishAck, PublishProperties};
 use crate::mqtt::{Delivery, Packet, QoS, ReasonCode, Source, codec};
 use crate::signal::{DropReason, withheld};
 use in_flight::InFlightMap;
+use refused::KeptMessage;
 use sent_alias::{Choice, SentAliases};
 
 /// Identifiers 1 to this belong to the session's replicated queue.
@@ -56,6 +59,18 @@ pub(super) struct Outbound {
 struct InFlight {
     source: Source,
     step: Step,
+    /// For the report of a refusal, if no queue has the message.
+    kept: Option<Box<KeptMessage>>,
+}
+
+impl InFlight {
+    fn new(source: Source, step: Step) -> Self {
+        Self {
+            source,
+            step,
+            kept: None,
+        }
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -135,6 +150,7 @@ impl Outbound {
             publish.topic = topic.clone();
             own_topic = Some(topic);
         }
+        mark_repeat(&mut publish, peer);
         let Some(packet) = self.within_size(
             publish,
             own_topic.as_ref().unwrap_or(&delivery.message.topic),
@@ -171,7 +187,10 @@ impl Outbound {
         max_bytes: usize,
         out: &mut BytesMut,
     ) -> bool {
-        if delivery.message.is_expired(now.wall_ms) || self.aliases.applies_to(topic) {
+        if delivery.message.is_expired(now.wall_ms)
+            || self.aliases.applies_to(topic)
+            || delivery_count::of(&delivery.subscription_ids).is_some()
+        {
             return false;
         }
         let packet_id = match delivery.qos {
@@ -213,7 +232,7 @@ impl Outbound {
         if !matches!(source, Source::Queue { .. }) {
             self.last_assigned = packet_id.get();
         }
-        self.begin(packet_id, InFlight { source, step });
+        self.begin(packet_id, InFlight::new(source, step));
         // [MQTT-3.3.4-9]
         assert!(
             self.in_flight.len() <= self.window as usize,
@@ -248,10 +267,7 @@ impl Outbound {
         }
         self.begin(
             packet_id,
-            InFlight {
-                source: Source::Queue { seq },
-                step: Step::AwaitPubcomp,
-            },
+            InFlight::new(Source::Queue { seq }, Step::AwaitPubcomp),
         );
         send_pubrel(packet_id, ReasonCode::Success, peer, out);
     }
@@ -302,6 +318,7 @@ impl Outbound {
             // [MQTT-4.4.0-2], and the quota is free again [MQTT-4.9.0-2]
             Step::AwaitPubrec if failed => self.complete(ack, out),
             Step::AwaitPubrec => {
+                in_flight.kept = None;
                 let source = in_flight.source.clone();
                 let to_be_stored = matches!(source, Source::Queue { .. });
                 in_flight.step = if to_be_stored {
@@ -364,7 +381,7 @@ impl Outbound {
     }
 
     fn complete(&mut self, ack: &PublishAck, out: &mut Vec<Effect>) {
-        if let Some(InFlight { source, step }) = self.in_flight.remove(ack.packet_id) {
+        if let Some(InFlight { source, step, .. }) = self.in_flight.remove(ack.packet_id) {
             self.substitutes -= u16::from(is_substitute(ack.packet_id, &source));
             assert_ne!(
                 step,
@@ -431,6 +448,22 @@ fn queue_packet_id(seq: u64) -> PacketId {
 
 fn send_pubrel(packet_id: PacketId, code: ReasonCode, peer: &Peer, out: &mut Vec<Effect>) {
     peer.send(Packet::Pubrel(ack(packet_id, code)), out);
+}
+
+/// Moves the number of a repeat's deliveries into a user property, if the packet has room for it.
+fn mark_repeat(publish: &mut Publish, peer: &Peer) {
+    let properties = &mut publish.properties;
+    let Some(count) = delivery_count::of(&properties.subscription_identifiers) else {
+        return;
+    };
+    properties.subscription_identifiers.pop();
+    properties.user_properties.push((
+        ByteString::from_static(delivery_count::PROPERTY),
+        count.to_string().into(),
+    ));
+    if !peer.fits(&Packet::Publish(Box::new(publish.clone()))) {
+        publish.properties.user_properties.pop();
+    }
 }
 
 fn with_alias(mut publish: Publish, choice: Choice) -> Packet {

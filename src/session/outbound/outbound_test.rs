@@ -4,11 +4,16 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use smallvec::smallvec;
+use troupemq_core::queue::dispatch::delivery_count;
 
+use super::refused::KeptMemory;
+use crate::interface::activity::RefusedDelivery;
 use crate::interface::effect::{AckOutcome, Effect};
 use crate::limits::settings::SessionSettings;
+use crate::mount::MountPoint;
 use crate::mqtt::packet::{Publish, PublishAck, PublishProperties};
 use crate::mqtt::{Delivery, GroupId, Message, Packet, ReasonCode, Source, codec};
+use crate::signal::refused_delivery::Refusal;
 use crate::test_kit::*;
 
 fn share(seq: u64) -> Source {
@@ -701,4 +706,84 @@ fn direct_encoding_declines_a_delivery_that_needs_more_than_a_publish() {
         None,
         "not connected"
     );
+}
+
+#[test]
+fn a_repeat_has_the_number_of_its_deliveries_if_that_fits() {
+    let plain = || Delivery {
+        subscription_ids: smallvec![4],
+        ..delivery(Q1, share(1))
+    };
+    let mut repeat = plain();
+    delivery_count::append(&mut repeat.subscription_ids, 2);
+    let published = |version, maximum_packet_size, delivery: &Delivery| {
+        let mut connect = connect(version);
+        connect.properties.maximum_packet_size = maximum_packet_size;
+        let mut rig = Rig::connected(settings(), connect);
+        let [Effect::Send(Packet::Publish(publish))] = &sent(&mut rig, delivery.clone())[..] else {
+            panic!("it is not sent")
+        };
+        publish.clone()
+    };
+    let mut marked = published(V5, None, &plain());
+    let property = ("troupemq-delivery-count".into(), "3".into());
+    marked.properties.user_properties.push(property);
+    let bytes = codec::encoded_len(&Packet::Publish(marked.clone()), V5) as u32;
+    assert_eq!(published(V5, Some(bytes), &repeat), marked);
+    for (version, max_bytes) in [(V5, Some(bytes - 1)), (V3, None)] {
+        assert_eq!(
+            published(version, max_bytes, &repeat),
+            published(version, max_bytes, &plain())
+        );
+    }
+}
+
+#[test]
+fn a_failing_puback_or_pubrec_is_a_refusal_and_a_failing_pubcomp_is_none() {
+    let failing = |packet_id, code| PublishAck {
+        reason_string: Some("why".into()),
+        ..PublishAck::new(id(packet_id), code)
+    };
+    let refused = |rig: &mut Rig| rig.machine.take_reports()?.refused_delivery;
+    let memory = KeptMemory::default();
+    let mut rig = Rig::of(V5);
+    for (qos, packet) in [(Q1, Packet::Puback as fn(_) -> _), (Q2, Packet::Pubrec)] {
+        let job = delivery(qos, Source::Local);
+        let packet_id = sent_id(&mut rig, job.clone());
+        rig.machine.keep_last_sent(memory.keep(job.message.clone()));
+        assert_eq!(memory.used_bytes(), job.message.size_bytes());
+        rig.packet(packet(failing(packet_id, ReasonCode::QuotaExceeded)));
+        let expected = RefusedDelivery {
+            refusal: Refusal::new(0x97, Some("why".into())),
+            qos,
+            message: Some(job.message),
+        };
+        assert_eq!(
+            (refused(&mut rig), memory.used_bytes()),
+            (Some(expected), 0)
+        );
+    }
+    let packet_id = sent_id(&mut rig, delivery(Q2, Source::Local));
+    rig.packet(pubrec(packet_id));
+    let late = failing(packet_id, ReasonCode::UnspecifiedError);
+    rig.packet(Packet::Pubrec(late));
+    let unknown = failing(packet_id, ReasonCode::PacketIdentifierNotFound);
+    rig.packet(Packet::Pubcomp(unknown));
+    assert_eq!(refused(&mut rig), None);
+}
+
+#[test]
+fn a_tenant_sees_the_reason_strings_of_its_own_clients_only() {
+    let mount_point = MountPoint::new("a/").unwrap();
+    for (client, properties) in [("mount:a/#c", 2), ("platform", 0)] {
+        let report = Message {
+            user_properties: vec![
+                ("hmq-drop-client".into(), client.into()),
+                ("troupemq-reason-string".into(), "why".into()),
+            ],
+            ..message("$dropped/a/t", Q1)
+        };
+        let seen = mount_point.strip_message(&report).unwrap();
+        assert_eq!(seen.user_properties.len(), properties);
+    }
 }

@@ -19,6 +19,7 @@ use parking_lot::{Condvar, Mutex};
 use prometheus::IntCounter;
 
 use super::RateLimited;
+use crate::signal::refused_delivery;
 use crate::signal::shortage::Shortage;
 use crate::signal::{DropReason, Dropped};
 pub use files::Files;
@@ -152,7 +153,8 @@ impl EventLog {
             qos: dropped.qos as u8,
             reason: dropped.reason,
         };
-        match Shortage::of(dropped).map(Shortage::text) {
+        let refused = dropped.is_refused().then_some(refused_delivery::TEXT);
+        match Shortage::of(dropped).map(Shortage::text).or(refused) {
             Some(cause) if cause != dropped.reason.text() => {
                 self.push_within_limit(&event, |out, now_ms, is_secret| {
                     line::write_drop(out, now_ms, is_secret, dropped, cause)

@@ -1,5 +1,6 @@
 //! Gauges that are computed on each metrics scrape.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -59,6 +60,38 @@ impl Sampler {
         let count = |shard| cluster.read(shard, SessionCounts::of).unwrap_or_default();
         counted.add_all(self.session_stats.lock().sample(&led, now_ms, size, count));
         (sums, counted)
+    }
+
+    /// The backlog of each declared shared subscription. Every node reports all of them, so that an
+    /// autoscaler sees no gap during an election. A node that may be out of date reports none.
+    fn backlogs(&self) -> BTreeMap<String, i64> {
+        let Some(cluster) = self.node.cluster().filter(|it| it.accepts_clients()) else {
+            return BTreeMap::new();
+        };
+        let shards = || (0..cluster.shards()).map(ShardId);
+        let mut backlogs = BTreeMap::new();
+        for shard in shards() {
+            cluster.read(shard, |state| {
+                backlogs.extend(state.declared().map(|(id, _)| {
+                    let queued = state.group(id).map_or(0, |it| it.queue.entries.len());
+                    (id.clone(), queued)
+                }));
+            });
+        }
+        // A QoS 2 message moves to its member's own queue.
+        for shard in shards() {
+            cluster.read(shard, |state| {
+                for id in state.assigned_groups() {
+                    if let Some(messages) = backlogs.get_mut(id) {
+                        *messages += 1;
+                    }
+                }
+            });
+        }
+        backlogs
+            .into_iter()
+            .map(|(id, messages)| (id.full().to_string(), gauge(messages)))
+            .collect()
     }
 
     /// Sets the gauges of the memory budget, and adds this node's in-memory queues to the sums.
@@ -163,6 +196,7 @@ impl Sampled for Sampler {
             .queues_nearly_full
             .set(gauge(counted.nearly_full));
         metrics.vitals.set_queues(counted.sessions, counted.groups);
+        metrics.vitals.set_backlogs(self.backlogs());
         metrics.own.queue_memory_bytes.set(gauge(sums.queue_memory));
         metrics
             .hivemq

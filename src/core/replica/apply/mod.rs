@@ -374,6 +374,13 @@ impl State {
                 incarnation,
                 clients,
             } => self.end_lost(scope, *node, *incarnation, clients),
+            Extension::DropRefused {
+                client,
+                connection,
+                group,
+                seq,
+                refusal,
+            } => self.drop_refused(scope, (client, *connection), group.as_ref(), *seq, refusal),
         }
         Outcome::Done
     }

@@ -13,6 +13,7 @@ use crate::replica::records::{Position, QueueOwner};
 use crate::replica::retained::UnconfirmedValue;
 use crate::replica::since;
 use crate::signal::namespace::Annotation;
+use crate::signal::refused_delivery::Refusal;
 use crate::signal::shortage::Shortage;
 
 /// Submit it with `into()`. The outcome is `Done` unless a variant names another. The order of
@@ -138,6 +139,15 @@ pub enum Extension {
         incarnation: Incarnation,
         clients: Vec<ByteString>,
     },
+    /// Drops and reports an entry that a client has refused. It is in the queue of `group`, or else
+    /// in that of the session whose current connection this is.
+    DropRefused {
+        client: ByteString,
+        connection: ConnectionRef,
+        group: Option<GroupId>,
+        seq: u64,
+        refusal: Refusal,
+    },
 }
 
 /// A fact that a released command has no field for. A new option is a new variant at the end.
@@ -179,6 +189,7 @@ impl Extension {
             Self::SetExcessMax(_) | Self::DropExcess { .. } => since::QUEUE_EXCESS,
             Self::SetShortage(_) => since::GRACE_PERIODS,
             Self::EndLost { .. } => since::STEPWISE_ENDS,
+            Self::DropRefused { .. } => since::TIMED_VERSIONS,
         }
     }
 }

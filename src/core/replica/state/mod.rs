@@ -1,6 +1,7 @@
 //! The state of one shard: its parts, read access to them, and their records. Commands change it
 //! only through `apply`.
 
+mod assigned;
 mod channels;
 mod digest;
 mod disk;

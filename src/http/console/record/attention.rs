@@ -39,6 +39,7 @@ pub enum AttentionKind {
     StorageDamaged,
     ClientFindings,
     DeadLetters,
+    MessageReturning,
 }
 
 /// What only a node itself knows.
@@ -51,6 +52,8 @@ pub struct Conditions {
     /// The receivers that this node's publishers wait for.
     pub slow_receivers: Names,
     pub full_memory_queues: Names,
+    /// The shared subscriptions with a message that keeps returning to this node's dispatcher.
+    pub returning_groups: Names,
     pub recent_drops: u64,
     pub recent_failed_logins: u64,
     /// A warning for each TLS file whose certificates or revocation lists have expired or will
@@ -180,6 +183,16 @@ pub fn list(
             count(*number, "dead letter")
         );
         add(AttentionKind::DeadLetters, message, Vec::new());
+    }
+    let returning = first_names(conditions().map(|it| &it.returning_groups));
+    if !returning.is_empty() {
+        let message = "A message keeps returning to these shared subscriptions, because members disconnect before they acknowledge it. \
+                       Make them refuse a message with a high troupemq-delivery-count.";
+        add(
+            AttentionKind::MessageReturning,
+            message.to_owned(),
+            returning,
+        );
     }
     let slow = first_names(conditions().map(|it| &it.slow_receivers));
     if !slow.is_empty() {

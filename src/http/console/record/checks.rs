@@ -73,6 +73,7 @@ impl QuickChecks {
             &mut self.waited_for,
             receivers.map(|label| label.value().to_owned()).collect(),
         );
+        let returning = node.groups.with_returning_message(node);
         let damage = cluster.damage();
         let [dropped, ..] = recorder.losses.lock().totals;
         {
@@ -81,6 +82,7 @@ impl QuickChecks {
             own.failing_connectors = failing.take(CONNECTORS_MAX).map(describe).collect();
             own.dead_letters = dead_letters;
             own.full_memory_queues = full.map(|queue| &*queue.client).collect();
+            own.returning_groups = returning.iter().map(|group| group.full()).collect();
             // A single short wait is normal flow control.
             own.slow_receivers = self.waited_for.intersection(&before).collect();
             own.damage = Damage {

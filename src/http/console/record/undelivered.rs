@@ -156,7 +156,7 @@ impl<'a> Loss<'a> {
             ..
         } = dropped;
         let kind = UndeliveredKind::Dropped;
-        let reason = dropped.reason_text();
+        let reason = dropped.cause_text();
         Self {
             kind,
             reason,

@@ -46,7 +46,10 @@ impl Client {
 
     #[inline]
     fn take_reports(&mut self) {
-        if let Some(reports) = self.machine.take_reports() {
+        if let Some(mut reports) = self.machine.take_reports() {
+            if let Some(refused) = reports.refused_delivery.take() {
+                self.expect_refusal(refused);
+            }
             self.note_reports(reports);
         }
     }

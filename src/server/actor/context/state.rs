@@ -1,7 +1,7 @@
 //! State that `ServerContext` holds for the layers above it: the dispatchers of shared
 //! subscriptions, pending takeover flushes, and reservations for retained messages.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -28,6 +28,8 @@ pub struct Groups {
     pub(crate) backlogs: Backlogs,
     /// The entries that local members have, from any dispatcher.
     pub(crate) in_flight: Mutex<AHashMap<GroupId, SharedInFlight>>,
+    /// For each dispatcher that has had one, the last entry that kept returning.
+    pub(crate) returning: Mutex<BTreeMap<GroupId, u64>>,
     /// When this node became the leader of each shard that it leads.
     pub(crate) led_since: Mutex<AHashMap<ShardId, Instant>>,
     /// Set once this node answers the queries of dispatchers.
@@ -46,6 +48,7 @@ impl Groups {
     }
 
     pub fn remove(&self, group: &GroupId) {
+        self.returning.lock().remove(group);
         if let Some(mailbox) = self.actors.lock().remove(group) {
             mailbox.post(GroupItem::Stop);
         }

@@ -9,12 +9,13 @@ use tokio::time::Instant;
 
 use crate::actor::mailbox::clock;
 use crate::actor::worker::fetch::RELOADED_BYTES_MIN;
-use crate::cluster::PeerMessage;
-use crate::mqtt::{Delivery, Message, QoS, Source};
+use crate::cluster::{Cluster, PeerMessage};
+use crate::mqtt::{Delivery, Message, QoS, Source, SubscriptionIds};
 use crate::queue::Dispatched;
+use crate::queue::dispatch::delivery_count;
 use crate::replica::command::{Assignment, QueueStep};
 use crate::replica::large_payload::INLINE_BYTES_MAX;
-use crate::replica::{ConnectionRef, ShardId, State};
+use crate::replica::{ConnectionRef, ShardId, State, since};
 use crate::routing::Member;
 
 use super::assign::Moving;
@@ -57,6 +58,11 @@ impl SharedSubscription {
         // overtake that one.
         let mut failed = None;
         for handed in chosen {
+            // Its last member may have refused it just before it left.
+            if self.dispatcher.earlier_deliveries(handed.seq) > 0 && !self.is_queued(handed.seq) {
+                self.forget(handed.seq);
+                continue;
+            }
             let Some(message) = self.entries.message(handed.seq) else {
                 if self.entries.contains(handed.seq) {
                     steps.push((handed.seq, QueueStep::Completed));
@@ -119,8 +125,8 @@ impl SharedSubscription {
             if message.payload.len() >= RELOADED_BYTES_MIN {
                 large.push(handed.seq);
             }
-            let delivery = self.delivery(handed.seq, message, member);
             let connection = ConnectionRef::from_key(handed.member);
+            let delivery = self.delivery(handed.seq, message, member, connection);
             if self.node.is_local(handed.member) {
                 local.push((handed, Box::new(delivery)));
             } else if failed != Some(handed.member) && self.send(connection, member, delivery) {
@@ -197,7 +203,7 @@ impl SharedSubscription {
                 member,
                 Delivery {
                     qos,
-                    ..self.delivery(seq, message, member)
+                    ..self.delivery(seq, message, member, connection)
                 },
             )
         } else {
@@ -226,11 +232,17 @@ impl SharedSubscription {
             == Some(seq)
     }
 
-    fn delivery(&self, seq: u64, message: Arc<Message>, member: &Member) -> Delivery {
+    fn delivery(
+        &self,
+        seq: u64,
+        message: Arc<Message>,
+        member: &Member,
+        to: ConnectionRef,
+    ) -> Delivery {
         Delivery {
             qos: message.qos.min(member.options.qos),
             retain: message.retain && member.options.retain_as_published,
-            subscription_ids: member.identifier.into_iter().collect(),
+            subscription_ids: self.identifiers(seq, member, to),
             dup: false,
             source: Source::Share {
                 group: self.group.clone(),
@@ -238,6 +250,20 @@ impl SharedSubscription {
             },
             message,
         }
+    }
+
+    /// The member's Subscription Identifier, and for a repeat the number of its deliveries. A node
+    /// of an older release would send that number as an identifier.
+    fn identifiers(&self, seq: u64, member: &Member, to: ConnectionRef) -> SubscriptionIds {
+        let mut identifiers = member.identifier.into_iter().collect();
+        let earlier = self.dispatcher.earlier_deliveries(seq);
+        let knows_count = |cluster: &Cluster| {
+            to.node == cluster.node() || cluster.peer_protocol(to.node) >= since::TIMED_VERSIONS
+        };
+        if earlier > 0 && self.node.cluster().is_some_and(knows_count) {
+            delivery_count::append(&mut identifiers, earlier);
+        }
+        identifiers
     }
 
     /// Posts each local member's deliveries at once, so that they leave in one write.
@@ -309,7 +335,7 @@ impl SharedSubscription {
             seq,
             qos,
             retain,
-            subscription_ids: member.identifier.into_iter().collect(),
+            subscription_ids: self.identifiers(seq, member, connection),
             dup: false,
             client: member.route.client.clone(),
             connection,

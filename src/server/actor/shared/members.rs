@@ -100,9 +100,11 @@ impl SharedSubscription {
         let mut connected: Vec<_> = self.members.iter().map(window).collect();
         connected.extend(self.unsubscribed.keys().map(|key| (*key, 0)));
         connected.sort_unstable();
-        for seq in self.dispatcher.set_members(&connected) {
-            self.unconfirmed.remove(&seq);
+        let returned = self.dispatcher.set_members(&connected);
+        for seq in &returned {
+            self.unconfirmed.remove(seq);
         }
+        self.note_returned(&returned);
         self.keyed_members_changed();
     }
 

@@ -24,6 +24,7 @@ mod readers;
 mod recovery;
 mod removal;
 mod reports;
+mod returning;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -53,6 +54,7 @@ use offered::Offered;
 use read_ahead::{AHEAD_BYTES_MAX, AHEAD_MAX};
 use recovery::Recovery;
 use removal::Removing;
+pub(crate) use reports::discard_by;
 pub(crate) use reports::withhold;
 pub use reports::{discard, done, refuse, refused, report};
 

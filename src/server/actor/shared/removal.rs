@@ -18,6 +18,8 @@ use super::{RETRY, SharedSubscription};
 const OUTBOX_EVENTS_MAX: usize = 16_384;
 const OUTBOX_BYTES_MAX: usize = 2 * 1024 * 1024;
 
+const REMEDY: &str = "To keep its messages while it has no members, declare it in declared-shared-subscriptions.xml.";
+
 /// Limits the warnings about removed queues that clients can cause.
 static ABANDONED: RateLimited = RateLimited::new(Duration::from_secs(1));
 
@@ -123,13 +125,13 @@ impl SharedSubscription {
                 ABANDONED,
                 ?group,
                 messages,
-                "a shared subscription lost its last member; removing its queue"
+                "a shared subscription lost its last member; removing its queue. {REMEDY}"
             );
         } else {
             tracing::warn!(
                 ?group,
                 messages,
-                "a shared subscription is not declared and has no members; removing its queue"
+                "a shared subscription is not declared and has no members; removing its queue. {REMEDY}"
             );
         }
     }

@@ -79,7 +79,8 @@ pub(super) fn withholding(group: &GroupId, seqs: Vec<u64>) -> Command {
     Extension::WithholdShared { group, seqs }.into()
 }
 
-fn discard_by(
+/// Like `discard`, with the command that removes the entry.
+pub(crate) fn discard_by(
     command: Command,
     node: &Arc<ServerContext>,
     group: GroupId,

@@ -3,6 +3,7 @@
 mod enqueue;
 mod excess;
 mod group;
+mod refusal;
 mod removal;
 
 #[cfg(test)]

@@ -36,6 +36,8 @@ const ADVICE = {
     "The receiver does not read its socket fast enough. With QoS 1, messages would wait for it.",
   "Maximum Packet Size Exceeded":
     "The message is larger than the Maximum Packet Size that the receiver set in its CONNECT.",
+  "Refused By Subscriber":
+    "The subscriber answered with an error. The report on $dropped has its reason code and Reason String.",
   "Retained Message Limit Reached":
     "The message was not retained. Delete retained messages, or raise their limits.",
   "Memory Full": "Delete abandoned sessions or retained messages, or give the nodes more memory.",

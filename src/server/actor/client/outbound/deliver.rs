@@ -1,6 +1,7 @@
 //! Decides whether a delivery is sent now, delayed or dropped.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use super::unloaded::is_unloaded;
 use crate::actor::client::Client;
@@ -98,6 +99,8 @@ impl Client {
             && self.write_delivery(delivery);
         if is_sent && let Source::Queue { seq } = delivery.source {
             self.outbound.sent_seq = self.outbound.sent_seq.max(seq);
+        } else if is_sent && self.is_kept_for_refusal(delivery) {
+            self.keep_last_sent(&delivery.message);
         }
         is_sent
     }
@@ -132,7 +135,17 @@ impl Client {
     fn send(&mut self, delivery: Delivery) -> bool {
         assert!(!is_unloaded(&delivery), "a delivery has its payload");
         let Source::Queue { seq } = delivery.source else {
-            return self.machine.deliver(delivery, self.now, &mut self.effects);
+            let to_keep = self
+                .is_kept_for_refusal(&delivery)
+                .then(|| Arc::clone(&delivery.message));
+            let is_taken = self.machine.deliver(delivery, self.now, &mut self.effects);
+            if let Some(message) = to_keep
+                && is_taken
+                && matches!(self.effects.last(), Some(Effect::Send(_)))
+            {
+                self.keep_last_sent(&message);
+            }
+            return is_taken;
         };
         if self.is_returned(&delivery) {
             self.local.completed(self.connection.connection, 1);

@@ -8,6 +8,7 @@ mod first_window;
 mod progress;
 mod read_check;
 mod recall;
+mod refused;
 mod shared_entries;
 mod unloaded;
 
@@ -16,6 +17,7 @@ use std::collections::{BTreeSet, VecDeque};
 use crate::mqtt::Delivery;
 use crate::replica::command::QueueStep;
 use crate::session::LazyBox;
+use refused::Refusals;
 
 #[derive(Default)]
 pub(super) struct Outbound {
@@ -46,6 +48,7 @@ pub(super) struct Extras {
     expired_seq: Option<u64>,
     /// Entries of the replicated queue that the client may not read, collected during this turn.
     withheld: Vec<u64>,
+    refusals: LazyBox<Refusals>,
     /// The payload of the first delayed delivery is being read.
     is_reloading: bool,
 }

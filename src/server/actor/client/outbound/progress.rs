@@ -25,7 +25,7 @@ impl Client {
         }
         self.report_to_patterns();
         self.submit_steps(ctx);
-        if !self.submit_withheld() {
+        if !(self.submit_withheld() && self.submit_refused()) {
             self.unavailable();
             self.run_collected_effects(ctx);
         }
@@ -43,8 +43,12 @@ impl Client {
     }
 
     pub(in crate::actor::client) fn acknowledge(&mut self, source: Source, outcome: AckOutcome) {
+        let refused = self.take_refusal(outcome);
         if let Some(source) = patterns::source_of(&source) {
             return self.pattern_acknowledged(source, outcome);
+        }
+        if let Some(refused) = refused {
+            return self.drop_refused(source, refused);
         }
         match (source, outcome) {
             (Source::Queue { seq }, AckOutcome::Received) => self
