@@ -2,6 +2,7 @@
 //! example's files and prints what the analyst sees (`-- --nocapture`). `failover` and the modules
 //! `cluster_*` run the pages of the manual that need a cluster.
 
+mod cluster_backends;
 mod cluster_growth;
 mod cluster_reconnects;
 mod emqx;
@@ -101,5 +102,5 @@ fn the_examples_of_optional_features_pass_the_check() {
         );
         checked += 1;
     }
-    assert_eq!(checked, 10);
+    assert_eq!(checked, 12);
 }
