@@ -126,5 +126,9 @@ pub const RETAINED_REFERENCES: u16 = 11;
 /// Versions of lifecycle events and presence follow the shard's time, and each event of a client
 /// is later than its last.
 pub const TIMED_VERSIONS: u16 = 11;
+/// `Extension::DropRefused`.
+pub const REFUSED_DELIVERIES: u16 = 11;
+/// A dispatched entry can carry the number of its deliveries.
+pub const DELIVERY_COUNTS: u16 = 11;
 /// A publisher's user property cannot change the reason of a drop.
 pub const ESCAPED_DROP_DETAILS: u16 = 11;

@@ -67,16 +67,6 @@ impl Dropped {
         self.refusal_mark().is_some()
     }
 
-    /// Like `reason_text`, also for a refusal.
-    #[doc(hidden)]
-    pub fn cause_text(&self) -> &'static str {
-        if self.is_refused() {
-            TEXT
-        } else {
-            self.reason_text()
-        }
-    }
-
     fn refusal_mark(&self) -> Option<&ByteString> {
         let (name, value) = self.message.user_properties.last()?;
         (self.reason == REASON && name == MARK).then_some(value)

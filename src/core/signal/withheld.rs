@@ -48,6 +48,8 @@ impl Dropped {
     pub fn reason_text(&self) -> &'static str {
         if self.is_withheld() {
             RemovalReason::PermissionWithdrawn.text()
+        } else if self.is_refused() {
+            super::refused_delivery::TEXT
         } else {
             Shortage::of(self).map_or(self.reason.text(), Shortage::text)
         }

@@ -21,7 +21,7 @@ pub(super) fn render(dropped: &Dropped, settings: &AddonSettings, now_ms: u64) -
     let mut properties = properties(
         &dropped.receiver,
         refusal.is_some() || names_member(dropped),
-        dropped.cause_text(),
+        dropped.reason_text(),
         dropped.at_ms,
     );
     if let Some(refusal) = refusal {

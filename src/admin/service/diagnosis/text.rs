@@ -3,6 +3,7 @@
 use serde::Deserialize;
 use serde::de::value::{self, U32Deserializer};
 use troupemq_core::signal::DropReason;
+use troupemq_core::signal::refused_delivery;
 use troupemq_core::signal::removal::RemovalReason;
 use troupemq_core::signal::shortage::Shortage;
 use troupemq_server::actor::auth::explain::cause_of;
@@ -476,6 +477,12 @@ type Cause = (&'static str, &'static str);
 
 /// Findings name a reason by its text, which all releases share.
 fn drop_cause(text: &str) -> Cause {
+    if text == refused_delivery::TEXT {
+        return (
+            "the client answered with an error in PUBACK or PUBREC",
+            "The report on $dropped has the client's reason code and Reason String.",
+        );
+    }
     let by_index =
         |index| DropReason::deserialize(U32Deserializer::<value::Error>::new(index)).ok();
     let dropped = (0..)

@@ -189,7 +189,7 @@ impl Extension {
             Self::SetExcessMax(_) | Self::DropExcess { .. } => since::QUEUE_EXCESS,
             Self::SetShortage(_) => since::GRACE_PERIODS,
             Self::EndLost { .. } => since::STEPWISE_ENDS,
-            Self::DropRefused { .. } => since::TIMED_VERSIONS,
+            Self::DropRefused { .. } => since::REFUSED_DELIVERIES,
         }
     }
 }

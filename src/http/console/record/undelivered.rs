@@ -156,7 +156,7 @@ impl<'a> Loss<'a> {
             ..
         } = dropped;
         let kind = UndeliveredKind::Dropped;
-        let reason = dropped.cause_text();
+        let reason = dropped.reason_text();
         Self {
             kind,
             reason,

@@ -258,7 +258,7 @@ impl SharedSubscription {
         let mut identifiers = member.identifier.into_iter().collect();
         let earlier = self.dispatcher.earlier_deliveries(seq);
         let knows_count = |cluster: &Cluster| {
-            to.node == cluster.node() || cluster.peer_protocol(to.node) >= since::TIMED_VERSIONS
+            to.node == cluster.node() || cluster.peer_protocol(to.node) >= since::DELIVERY_COUNTS
         };
         if earlier > 0 && self.node.cluster().is_some_and(knows_count) {
             delivery_count::append(&mut identifiers, earlier);

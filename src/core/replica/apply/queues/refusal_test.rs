@@ -102,7 +102,7 @@ fn the_command_needs_version_11_and_it_and_the_mark_keep_their_encoding() {
         encode(&command),
         b"\x01\x19\x01c\x01\x02\x03\x01\x01g\x01t\x01\x99\x01\x0cnot an image"
     );
-    assert_eq!(Command::from(command).since(), since::TIMED_VERSIONS);
+    assert_eq!(Command::from(command).since(), since::REFUSED_DELIVERIES);
     for (text, value) in [(None, "128"), (Some(""), "128 "), (Some("a b"), "128 a b")] {
         let refusal = Refusal::new(0x80, text.map(ByteString::from));
         let dropped = Dropped {

@@ -104,7 +104,8 @@ impl Client {
     fn drop_command(&self, group: Option<&GroupId>, seq: u64, refusal: Refusal) -> Option<Command> {
         let client = self.identity.as_ref()?.client().clone();
         let connection = self.connection;
-        let has_command = self.local.node().cluster()?.cluster_version() >= since::TIMED_VERSIONS;
+        let has_command =
+            self.local.node().cluster()?.cluster_version() >= since::REFUSED_DELIVERIES;
         let steps = vec![(seq, QueueStep::Dropped(REASON))];
         Some(match group.cloned() {
             group if has_command => Command::from(Extension::DropRefused {
