@@ -15,6 +15,7 @@
 
 use troupemq_mqtt as mqtt;
 
+mod allocation;
 #[doc(hidden)]
 pub mod backpressure;
 #[doc(hidden)]

@@ -14,5 +14,6 @@ mod cluster_uploads;
 mod downloads;
 mod mark;
 mod operator;
+mod prices;
 mod waiting_publishers;
 mod will_bursts;

@@ -1,7 +1,9 @@
 //! The memory that stored items take on each node, at fixed prices.
 //!
-//! A price includes the item's share of all tables and indexes, also of the routing table. The
-//! counts are derived state, and nothing in `apply` may depend on them. So a price can change
+//! A price includes the item's entries in all tables and indexes, also in the routing table. That
+//! table counts the filters and groups itself, because sessions of all shards share them.
+//!
+//! The counts are derived state, and nothing in `apply` may depend on them. So a price can change
 //! without a cluster version. `state/footprint_test.rs` compares the prices with allocations.
 
 use std::iter::Sum;
@@ -9,11 +11,14 @@ use std::ops::Add;
 
 use serde::{Deserialize, Serialize};
 
+use crate::allocation::{allocated, shared};
 use crate::mqtt::{GroupId, Message, SubscriptionFilter};
+use crate::routing::Table;
+use crate::routing::footprint::unshared_bytes;
 use crate::signal::ConnectionFacts;
 
 /// A queue entry whose message is on disk, with its share of the queue's spare capacity.
-pub const ENTRY_BYTES: u64 = 40;
+pub const ENTRY_BYTES: u64 = 32;
 /// A queue that has entries, without them.
 pub const QUEUE_BYTES: u64 = 160;
 /// A channel without messages.
@@ -39,17 +44,17 @@ const DEADLINE_BYTES: u64 = 144;
 const SESSION_BYTES: u64 = 656;
 /// A session in the index by user name.
 const USER_INDEX_BYTES: u64 = 80;
-const SUBSCRIPTION_BYTES: u64 = 256;
-/// A node of the wildcard trie.
-const LEVEL_BYTES: u64 = 72;
-const GROUP_BYTES: u64 = 1152;
+/// A subscription in its session, in its route and among its filter's subscribers.
+const SUBSCRIPTION_BYTES: u64 = 192;
+/// Added for a shared subscription, in the list of its client's groups.
+const MEMBER_BYTES: u64 = 48;
+/// The queue or the wait of a shared subscription, in the shard's maps.
+const GROUP_BYTES: u64 = 448;
 const MESSAGE_BYTES: u64 = 320;
 const RETAINED_INDEX_BYTES: u64 = 24;
 /// The first node of a session's map of retained cursors.
 const CURSOR_BYTES: u64 = 1024;
 const ASSIGNMENT_BYTES: u64 = 144;
-/// The reference count of a shared string.
-const COUNT_BYTES: u64 = 32;
 
 /// The memory of a shard's state in bytes, by kind.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -104,8 +109,7 @@ pub fn session_bytes(facts: &ConnectionFacts) -> u64 {
         .username
         .as_ref()
         .map_or(0, |name| USER_INDEX_BYTES + shared(name.len()));
-    // A connection or a queue's deadline may hold a second copy of the client id.
-    let client = 2 * shared(facts.client_id.len());
+    let client = shared(facts.client_id.len());
     SESSION_BYTES
         + DEADLINE_BYTES
         + client
@@ -113,18 +117,23 @@ pub fn session_bytes(facts: &ConnectionFacts) -> u64 {
         + facts.tls.allocations().map(allocated).sum::<u64>()
 }
 
-/// A subscription. The price assumes that no other has the same filter, levels or group.
+/// The most that a subscription adds to a node: no other has the same filter, levels or group.
 pub fn subscription_bytes(filter: &SubscriptionFilter) -> u64 {
-    let text = &filter.filter;
-    // The session and the routing table each have the text.
-    let mut bytes = SUBSCRIPTION_BYTES + allocated(text.len()) + shared(text.len());
-    if filter.has_wildcard() {
-        bytes += text.split('/').count() as u64 * LEVEL_BYTES + allocated(text.len());
-    }
-    if let Some(share) = &filter.share {
-        bytes += GROUP_BYTES + 4 * allocated(share.len()) + 2 * allocated(text.len());
-    }
-    bytes
+    stored_subscription_bytes(filter) + unshared_bytes(filter)
+}
+
+/// Like `subscription_bytes`, without a filter or group that `routing` has already.
+pub fn added_subscription_bytes(routing: &Table, filter: &SubscriptionFilter) -> u64 {
+    stored_subscription_bytes(filter) + routing.growth_by(filter)
+}
+
+/// A subscription without its filter and group in the routing table.
+pub(super) fn stored_subscription_bytes(filter: &SubscriptionFilter) -> u64 {
+    let member = filter
+        .share
+        .as_ref()
+        .map_or(0, |share| MEMBER_BYTES + allocated(share.len()));
+    SUBSCRIPTION_BYTES + allocated(filter.filter.len()) + member
 }
 
 /// A message that stays in memory, such as a Will.
@@ -136,15 +145,19 @@ pub fn message_bytes(message: &Message) -> u64 {
         message.response_topic.as_ref(),
     ];
     let data = [Some(&message.payload), message.correlation_data.as_ref()];
-    let properties = message.user_properties.as_slice();
-    let property_texts = properties.iter().flat_map(|(name, value)| [name, value]);
     let lengths = texts
         .into_iter()
         .flatten()
-        .chain(property_texts)
         .map(|text| text.len())
         .chain(data.into_iter().flatten().map(|bytes| bytes.len()));
-    MESSAGE_BYTES + allocated(size_of_val(properties)) + lengths.map(shared).sum::<u64>()
+    let properties = message.user_properties.as_slice();
+    let property_lengths = properties
+        .iter()
+        .flat_map(|(name, value)| [name.len(), value.len()]);
+    MESSAGE_BYTES
+        + lengths.map(shared).sum::<u64>()
+        + allocated(size_of_val(properties))
+        + property_lengths.map(allocated).sum::<u64>()
 }
 
 pub fn retained_bytes(message: &Message) -> u64 {
@@ -156,7 +169,7 @@ pub fn retained_bytes(message: &Message) -> u64 {
 
 /// A shared subscription that has a queue or waits for members. Both outlast its subscriptions.
 pub(super) fn group_bytes(group: &GroupId) -> u64 {
-    GROUP_BYTES + 3 * (allocated(group.share.len()) + allocated(group.filter.len()))
+    GROUP_BYTES + shared(group.share.len()) + shared(group.filter.len())
 }
 
 /// The note that an entry of a session's queue came from a shared subscription.
@@ -167,19 +180,4 @@ pub(super) fn assignment_bytes(group: &GroupId) -> u64 {
 /// The cursor of a subscription that has retained messages left to queue.
 pub(super) fn cursor_bytes(filter: &str, after: Option<&str>) -> u64 {
     CURSOR_BYTES + shared(filter.len()) + shared(after.map_or(0, str::len))
-}
-
-/// A string with a reference count.
-fn shared(len: usize) -> u64 {
-    if len == 0 {
-        0
-    } else {
-        allocated(len) + COUNT_BYTES
-    }
-}
-
-/// The size class of an allocation. jemalloc has four for each doubling, at least 16 bytes apart.
-fn allocated(len: usize) -> u64 {
-    let len = len as u64;
-    len.next_multiple_of((len.next_power_of_two() / 8).max(16))
 }

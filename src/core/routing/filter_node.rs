@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 
 use super::connected::ConnectedMembers;
+use super::footprint::{CONNECTED_MEMBER_BYTES, filter_bytes, group_bytes};
 use super::route::RouteKey;
 use super::small_set::{Iter, SmallSet};
 use crate::mqtt::packet::SubscriptionOptions;
@@ -99,6 +100,16 @@ pub(super) struct Removed {
 impl FilterNode {
     pub(super) fn is_empty(&self) -> bool {
         self.subscribers.is_empty() && self.groups.is_none()
+    }
+
+    /// The memory of the filter and of its group `share`. A change to one subscription or group
+    /// affects nothing else.
+    pub(super) fn footprint(&self, share: Option<&str>, filter: &str) -> u64 {
+        if self.is_empty() {
+            return 0;
+        }
+        let group = share.and_then(|share| self.group(share));
+        filter_bytes(filter) + group.map_or(0, Group::footprint)
     }
 
     pub(super) fn subscriber_count(&self) -> usize {
@@ -278,6 +289,11 @@ impl Group {
         } else {
             QoS::AtMostOnce
         }
+    }
+
+    fn footprint(&self) -> u64 {
+        group_bytes(&self.id.share, &self.id.filter)
+            + self.connected.all().len() as u64 * CONNECTED_MEMBER_BYTES
     }
 
     /// Whether the member is new.

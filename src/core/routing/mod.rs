@@ -10,6 +10,7 @@ mod collect;
 mod connected;
 mod filter_index;
 mod filter_node;
+pub(crate) mod footprint;
 mod group_list;
 mod last_members;
 mod route;

@@ -22,6 +22,7 @@ use super::client_filters::{FilterKey, FilterSummary};
 use super::collect::{MatchedNodes, Matches, collect};
 use super::connected::ConnectedMembers;
 use super::filter_node::{FilterNode, Group, Inserted, Keeper, Removed, Subscriber};
+use super::footprint::{CONNECTED_MEMBER_BYTES, unshared_bytes};
 use super::group_list::GroupList;
 use super::last_members::LastMembers;
 use super::route::{ClientRoute, RouteKey, RouteState};
@@ -60,6 +61,8 @@ pub struct Table {
     /// Number of those whose filter starts with `$presence`. They are not in `dollar`.
     presence: AtomicUsize,
     generation: AtomicU64,
+    /// The memory of all filters and groups. `wildcards` counts its levels.
+    footprint: AtomicU64,
 }
 
 /// A client and its filters. Many clients have none, so the entry is kept small.
@@ -184,8 +187,11 @@ impl Table {
         self.with_summary(&entry.route.0.client, |summary| {
             for FilterKey { filter, share } in summary.shared.iter() {
                 let share = share.as_deref().unwrap_or_default();
-                let set =
-                    |node: &mut FilterNode| node.set_connected(share, &entry.route, is_connected);
+                let set = |node: &mut FilterNode| {
+                    self.counting(node, Some(share), filter, |node| {
+                        node.set_connected(share, &entry.route, is_connected);
+                    });
+                };
                 if has_wildcard(filter) {
                     self.wildcards.write().change(filter, set);
                 } else if let Some(node) = self.exact.part(filter).write().get_mut(filter) {
@@ -381,7 +387,9 @@ impl Table {
                 }
                 _ => {}
             }
-            let exists = node.set_keeper(share, filter, keeper, keeps);
+            let exists = self.counting(node, Some(share), filter, |node| {
+                node.set_keeper(share, filter, keeper, keeps)
+            });
             let mut groups = self.groups.write();
             if exists {
                 groups.insert(group, self.generation());
@@ -514,13 +522,52 @@ impl Table {
             .sum()
     }
 
+    /// The memory of the filters, trie levels and groups, in constant time. `State::footprint` has
+    /// the rest of the table.
+    #[doc(hidden)]
+    pub fn footprint(&self) -> u64 {
+        self.footprint.load(Ordering::Relaxed) + self.wildcards.read().footprint()
+    }
+
+    /// The most that a subscription would add to `footprint` now.
+    pub(crate) fn growth_by(&self, filter: &SubscriptionFilter) -> u64 {
+        let share = filter.share.as_deref();
+        let exists = |node: &FilterNode| share.is_none_or(|share| node.group(share).is_some());
+        if self.with_node(&filter.filter, exists) == Some(true) {
+            share.map_or(0, |_| CONNECTED_MEMBER_BYTES)
+        } else {
+            unshared_bytes(filter)
+        }
+    }
+
+    /// Changes one subscription or group of a filter, and updates the footprint.
+    fn counting<R>(
+        &self,
+        node: &mut FilterNode,
+        share: Option<&str>,
+        filter: &str,
+        change: impl FnOnce(&mut FilterNode) -> R,
+    ) -> R {
+        let before = node.footprint(share, filter);
+        let result = change(node);
+        // The addition wraps too, so this also subtracts.
+        let growth = node.footprint(share, filter).wrapping_sub(before);
+        self.footprint.fetch_add(growth, Ordering::Relaxed);
+        result
+    }
+
     /// Adds a subscription to its filter's node. Returns its key, and whether it is new.
     fn insert(&self, filter: &SubscriptionFilter, subscriber: Subscriber) -> (FilterKey, bool) {
         let share = filter.share.as_deref();
+        let insert = |node: &mut FilterNode| {
+            self.counting(node, share, &filter.filter, |node| {
+                node.insert(share, &filter.filter, subscriber)
+            })
+        };
         let (text, inserted) = if filter.has_wildcard() {
             let mut trie = self.wildcards.write();
             let terminal = trie.entry(&filter.filter);
-            let inserted = terminal.node.insert(share, &filter.filter, subscriber);
+            let inserted = insert(&mut terminal.node);
             self.note_made(&inserted);
             let text = Arc::clone(&terminal.filter);
             self.wildcard_filters.store(trie.len(), Ordering::Release);
@@ -531,11 +578,7 @@ impl Table {
             let text = part
                 .get_key_value(&*filter.filter)
                 .map_or_else(|| Arc::from(&*filter.filter), |(text, _)| Arc::clone(text));
-            let inserted = part.entry(Arc::clone(&text)).or_default().insert(
-                share,
-                &filter.filter,
-                subscriber,
-            );
+            let inserted = insert(part.entry(Arc::clone(&text)).or_default());
             self.note_made(&inserted);
             self.advance_generation();
             (text, inserted)
@@ -565,10 +608,11 @@ impl Table {
 
     fn remove(&self, key: &FilterKey, route: &RouteKey) {
         let take = |node: &mut FilterNode| {
+            let share = key.share.as_deref();
             let Removed {
                 existed,
                 group_gone,
-            } = node.remove(key.share.as_deref(), route);
+            } = self.counting(node, share, &key.filter, |node| node.remove(share, route));
             if existed {
                 self.subscriptions.fetch_sub(1, Ordering::Relaxed);
                 self.count_of(&key.filter)

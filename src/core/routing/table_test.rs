@@ -477,6 +477,7 @@ fn a_trie_that_lost_most_of_its_filters_gives_memory_back_and_keeps_the_others()
 }
 
 fn assert_no_garbage(table: &Table) {
+    assert_eq!(table.footprint(), 0);
     assert_eq!((table.client_count(), table.subscription_count()), (0, 0));
     assert_eq!(
         table
@@ -844,6 +845,8 @@ proptest! {
                 prop_assert!(found.eq(expected));
             }
         }
+        ["a", "b", "c", "d"].iter().for_each(|client| table.remove_client(&(*client).into()));
+        prop_assert_eq!(table.footprint(), 0);
     }
 }
 

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 
 use super::filter_node::FilterNode;
+use super::footprint::level_bytes;
 use super::small_set::SmallSet;
 
 const ROOT: u32 = 0;
@@ -24,6 +25,8 @@ pub(super) struct Trie<T = FilterNode> {
     nodes: Vec<Node<T>>,
     free: Vec<u32>,
     filters: usize,
+    /// The price of the nodes in use.
+    footprint: u64,
 }
 
 /// A filter with its subscriptions.
@@ -77,6 +80,7 @@ impl<T> Default for Trie<T> {
             nodes: vec![Node::default()],
             free: Vec::new(),
             filters: 0,
+            footprint: 0,
         }
     }
 }
@@ -88,6 +92,11 @@ impl<T: Default> Trie<T> {
     /// Number of filters.
     pub(super) fn len(&self) -> usize {
         self.filters
+    }
+
+    /// The memory of the levels, without the filters.
+    pub(super) fn footprint(&self) -> u64 {
+        self.footprint
     }
 
     /// Adds to `found` every filter that matches `topic`.
@@ -242,6 +251,7 @@ impl<T: Default> Trie<T> {
             return child;
         }
         let child = self.allocate();
+        self.footprint += level_bytes(level);
         let node = &mut self.nodes[at as usize];
         if level == "+" {
             node.plus = child;
@@ -268,6 +278,7 @@ impl<T: Default> Trie<T> {
     }
 
     fn unlink(&mut self, parent: u32, level: &str) {
+        self.footprint -= level_bytes(level);
         let node = &mut self.nodes[parent as usize];
         if level == "+" {
             node.plus = NIL;
@@ -343,7 +354,7 @@ impl<T> Node<T> {
 }
 
 /// The levels of a filter without a trailing `#`, and whether it has one.
-fn levels(filter: &str) -> (impl Iterator<Item = &str>, bool) {
+pub(super) fn levels(filter: &str) -> (impl Iterator<Item = &str>, bool) {
     let (path, is_hash) = match filter.strip_suffix('#') {
         Some("") => (None, true),
         Some(before) if before.ends_with('/') => (before.strip_suffix('/'), true),

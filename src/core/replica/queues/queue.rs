@@ -218,6 +218,12 @@ impl Queue {
         if self.entries.len() >= self.shielded() && entry.seq() > self.reserved_seq {
             self.watch(&entry);
         }
+        let len = self.entries.len();
+        if len == self.entries.capacity() && len >= 16 {
+            // The capacity grows to 24, 32, 48, 64 and so on. With doubling, an entry would take up
+            // to twice its size, and no fixed price would fit.
+            self.entries.reserve_exact(1 << (len.ilog2() - 1));
+        }
         self.entries.push_back(entry);
     }
 

@@ -11,7 +11,7 @@ use crate::lazy_box::LazyBox;
 use crate::mqtt::packet::SubscriptionOptions;
 use crate::mqtt::{GroupId, Message, SubscriptionFilter};
 use crate::replica::footprint::{
-    Footprint, PACKET_ID_BYTES, message_bytes, session_bytes, subscription_bytes,
+    Footprint, PACKET_ID_BYTES, message_bytes, session_bytes, stored_subscription_bytes,
 };
 use crate::replica::ids::ConnectionRef;
 use crate::replica::queues::{IN_FLIGHT_MAX, LazyQueue, QueueHead};
@@ -86,7 +86,11 @@ impl StoredSession {
         Footprint {
             sessions: session_bytes(&self.facts)
                 + self.received.get().map_or(0, BTreeSet::len) as u64 * PACKET_ID_BYTES,
-            subscriptions: self.subscriptions.keys().map(subscription_bytes).sum(),
+            subscriptions: self
+                .subscriptions
+                .keys()
+                .map(stored_subscription_bytes)
+                .sum(),
             wills: self.will_bytes(),
             ..Footprint::default()
         }

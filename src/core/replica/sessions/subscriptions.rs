@@ -9,7 +9,7 @@ use super::table::Stored;
 use crate::mqtt::packet::{RetainHandling, SubscriptionOptions};
 use crate::mqtt::{QoS, SubscriptionFilter};
 use crate::replica::due::DueTimes;
-use crate::replica::footprint::subscription_bytes;
+use crate::replica::footprint::stored_subscription_bytes;
 use crate::replica::ids::ConnectionRef;
 use crate::replica::queues::QueueHead;
 use crate::replica::records::{ConsumerRecord, DirtyRecords, RecordKey};
@@ -51,7 +51,7 @@ impl Sessions {
                 DirtyRecords::mark
             } else {
                 self.subscription_count += 1;
-                self.footprint.subscriptions += subscription_bytes(&subscription.filter);
+                self.footprint.subscriptions += stored_subscription_bytes(&subscription.filter);
                 DirtyRecords::created
             };
             layout.mark_subscription(client, &subscription.filter, dirty, mark);
@@ -79,7 +79,7 @@ impl Sessions {
             existed.push(found);
             if found {
                 self.subscription_count -= 1;
-                self.footprint.subscriptions -= subscription_bytes(filter);
+                self.footprint.subscriptions -= stored_subscription_bytes(filter);
                 layout.mark_subscription(client, filter, dirty, DirtyRecords::gone);
                 on_change(SubscriptionChange::Removed(filter.clone()));
             }
@@ -105,7 +105,7 @@ impl Sessions {
             return;
         }
         session.subscriptions.insert(subscription.detached());
-        self.footprint.subscriptions += subscription_bytes(&subscription.filter);
+        self.footprint.subscriptions += stored_subscription_bytes(&subscription.filter);
         self.subscription_count += 1;
         layout.mark_subscription(client, &subscription.filter, dirty, DirtyRecords::created);
         on_change(SubscriptionChange::Set(subscription.clone()));

@@ -6,7 +6,7 @@ use crate::replica::footprint::{Footprint, PAYLOAD_BYTES, retained_bytes};
 impl State {
     /// The memory of all stored items, in constant time. Replicas differ only by the payloads that
     /// they store apart. It leaves out the bounded tables that no deletion empties: the outbox, the
-    /// presence log, claims, cut-offs and caches.
+    /// presence log, claims, cut-offs and caches. `Table::footprint` has the filters and groups.
     #[doc(hidden)]
     pub fn footprint(&self) -> Footprint {
         let without_disk = |bytes| if self.disk.is_none() { bytes } else { 0 };

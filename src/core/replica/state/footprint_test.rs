@@ -6,16 +6,25 @@ use bytestring::ByteString;
 
 use crate::mqtt::packet::PacketId;
 use crate::mqtt::{Message, QoS, SubscriptionFilter};
-use crate::replica::command::{Command, ConnectCommand, QueueStep, SubscriptionRecord, WillRecord};
-use crate::replica::footprint::Footprint;
+use crate::replica::access::AccessCommand;
+use crate::replica::channel::{ChannelCommand, Content};
+use crate::replica::command::{
+    Command, ConnectCommand, QueueStep, SubscriptionRecord, Target, WillRecord,
+};
+use crate::replica::footprint::{Footprint, added_subscription_bytes, subscription_bytes};
 use crate::replica::ids::ConnectionRef;
 use crate::replica::records::encode;
 use crate::replica::state::State;
-use crate::replica::testing::{Bench, Disk, connect, disconnect, expiring, message, subscription};
+use crate::replica::testing::{
+    Bench, Disk, connect, disconnect, expiring, group, message, subscription,
+};
+use crate::routing::footprint::DISPATCHER_BYTES;
 use crate::routing::{RouteState, Table};
 use crate::signal::TlsNames;
 
 const COUNT: u64 = 320;
+/// What the allocator adds to a small allocation on average. The counter sees only the requests.
+const ROUNDING_BYTES: i64 = 8;
 const CONNECTION: ConnectionRef = ConnectionRef {
     node: 1,
     incarnation: 1,
@@ -57,7 +66,8 @@ fn made_of(text: &ByteString, properties: usize) -> Arc<Message> {
     })
 }
 
-/// The bytes that a node keeps allocated after it has loaded a disk, and their price.
+/// The bytes that a node keeps allocated after it has loaded a disk, and the bytes that it counts
+/// for them. Dispatchers are actors, so a black-box test checks their price.
 fn load(disk: &Disk) -> (u64, u64) {
     let mut loaded: Option<State> = None;
     let routing = Table::new();
@@ -69,16 +79,17 @@ fn load(disk: &Disk) -> (u64, u64) {
             }
         }
     });
-    (
-        allocated.bytes_current as u64,
-        loaded.unwrap().footprint().total(),
-    )
+    let mut counted = loaded.unwrap().footprint().total() + routing.footprint();
+    routing.for_each_group(|_| counted -= DISPATCHER_BYTES);
+    let measured = allocated.bytes_current + allocated.count_current * ROUNDING_BYTES;
+    (measured as u64, counted)
 }
 
-/// Checks the price of what `store` adds for a name, and returns its bytes and its price. The bytes
-/// lack the allocator's rounding.
-#[track_caller]
-fn check_price(store: impl Fn(&mut Bench, &str)) -> (u64, u64) {
+/// Stores one kind of state under a name, which differs with each call.
+type Store = Box<dyn Fn(&mut Bench, &str)>;
+
+/// The measured and the counted bytes of what `store` adds for one name.
+fn measure(store: &Store) -> (u64, u64) {
     let disk = Disk::default();
     let (empty, _) = load(&disk);
     let mut bench = Bench::new();
@@ -90,70 +101,92 @@ fn check_price(store: impl Fn(&mut Bench, &str)) -> (u64, u64) {
         through: bench.state.outbox_bounds().0,
     });
     disk.write(&mut bench.state);
-    let (bytes, price) = load(&disk);
-    assert_eq!(bench.state.footprint().total(), price, "after a load");
-    let (bytes, price) = ((bytes - empty) / COUNT, price / COUNT);
-    println!(
-        "{}: {bytes} bytes, priced at {price}",
-        std::panic::Location::caller()
-    );
-    assert!((bytes * 9 / 10..bytes * 2).contains(&price));
-
-    let sessions = bench
-        .state
-        .stored_sessions()
-        .map(|it| Command::RemoveSession {
-            client: it.client.clone(),
-            reason_code: 0,
-            will: false,
-        });
-    let retained = bench.state.retained.tree.iter().map(|it| Command::Retain {
-        message: Arc::new(it.detached_with(Default::default())),
-    });
-    let deletions = sessions.chain(retained).collect();
-    bench.apply_from(1, 1, deletions);
-    disk.write(&mut bench.state);
-    assert_eq!(bench.state.footprint(), Footprint::default());
-    (bytes, price)
+    let (measured, counted) = load(&disk);
+    assert_eq!(bench.state.footprint(), disk.load(0).footprint());
+    check_deletion(&mut bench, &disk);
+    ((measured - empty) / COUNT, counted / COUNT)
 }
 
-#[track_caller]
-fn check_offline_session(fill: impl Fn(&mut Bench, &str)) -> (u64, u64) {
-    check_price(|bench, client| {
+/// Deletes all sessions, shared queues and retained messages, which must leave no count of them.
+fn check_deletion(bench: &mut Bench, disk: &Disk) {
+    let state = &bench.state;
+    let remaining = Footprint {
+        users: state.footprint().users,
+        channels: state.footprint().channels,
+        ..Footprint::default()
+    };
+    let sessions = state.stored_sessions().map(|it| Command::RemoveSession {
+        client: it.client.clone(),
+        reason_code: 0,
+        will: false,
+    });
+    let groups = state.groups().map(|(id, it)| Command::RemoveGroup {
+        group: id.clone(),
+        next_seq: it.queue_head.next_seq,
+    });
+    let retained = state.retained.tree.iter().map(|it| Command::Retain {
+        message: Arc::new(it.detached_with(Default::default())),
+    });
+    let deletions = sessions.chain(groups).chain(retained).collect();
+    bench.apply_from(1, 1, deletions);
+    disk.write(&mut bench.state);
+    assert_eq!(bench.state.footprint(), remaining);
+}
+
+fn connected(change: impl Fn(&mut ConnectCommand, &str) + 'static) -> Store {
+    Box::new(move |bench, client| open(bench, client, |command| change(command, client)))
+}
+
+fn offline(fill: impl Fn(&mut Bench, &str) + 'static) -> Store {
+    Box::new(move |bench, client| {
         open(bench, client, |_| {});
         fill(bench, client);
         bench.run(disconnect(client, CONNECTION, false));
     })
 }
 
-#[test]
-fn an_offline_session_with_one_subscription_is_small() {
-    let (bytes, price) = check_offline_session(|bench, client| {
-        subscribe(bench, client, &format!("{client}/commands").into())
-    });
-    assert!(bytes <= 1100 && price <= 1300);
+/// An offline session with `count` filters. In `shape`, `ID` stands for the client id and `NO` for
+/// the number of the filter.
+fn filters(count: usize, shape: &str) -> Store {
+    let shape = shape.to_owned();
+    offline(move |bench, client| {
+        for number in 0..count {
+            let filter = shape.replace("ID", client);
+            let filter = filter.replace("NO", &number.to_string());
+            subscribe(bench, client, &filter.into());
+        }
+    })
 }
 
-#[test]
-fn the_price_of_a_session_follows_its_names_will_and_packet_identifiers() {
-    let long = "x".repeat(2000);
-    check_price(|bench, client| open(bench, &format!("{client}{long}"), |_| {}));
-    check_price(|bench, client| {
-        open(bench, client, |command| {
-            let facts = Arc::make_mut(&mut command.facts);
-            facts.username = Some(long.as_str().into());
-            facts.tls = TlsNames::new(Some(long.as_str().into()), Some(vec![client.into(); 50]));
-        })
-    });
-    check_price(|bench, client| {
-        open(bench, client, |command| {
-            command.will = Some(WillRecord {
-                message: made_of(&long.as_str().into(), 1),
-                delay_interval_s: 0,
+fn queue(entries: usize, expiry_s: Option<u32>, payload_bytes: usize) -> Store {
+    offline(move |bench, client| {
+        for _ in 0..entries {
+            let message =
+                expiring("t", expiry_s, bench.now_ms).detached_with(vec![0; payload_bytes].into());
+            bench.enqueue(client, &Arc::new(message));
+        }
+    })
+}
+
+fn shared_queues() -> Store {
+    offline(|bench, client| {
+        for number in 0..10 {
+            let filter = format!("{client}/{number}");
+            subscribe(bench, client, &format!("$share/g/{filter}").into());
+            bench.run(Command::Enqueue {
+                message: message("t"),
+                targets: vec![Target::Group {
+                    group: group("g", &filter),
+                    queue_limit: 1000,
+                    discard_oldest: false,
+                }],
             });
-        })
-    });
-    check_offline_session(|bench, client| {
+        }
+    })
+}
+
+fn packet_identifiers() -> Store {
+    offline(|bench, client| {
         for packet_id in (1..100).filter_map(PacketId::new) {
             bench.run(Command::Receive {
                 client: client.into(),
@@ -163,59 +196,167 @@ fn the_price_of_a_session_follows_its_names_will_and_packet_identifiers() {
                 dead: false,
             });
         }
-    });
+    })
 }
 
-#[test]
-fn the_price_of_a_subscription_follows_its_filter() {
-    let long = "x".repeat(2000);
-    for (shape, count) in [
-        ("NAME".to_owned(), 50),
-        ("site/NAME/+".to_owned(), 10),
-        ("$share/g/NAME".to_owned(), 10),
-        (format!("NAME/{long}"), 1),
-        (format!("NAME/{long}/#"), 1),
-        (format!("NAME/{}#", "a/".repeat(200)), 1),
-        (format!("$share/{long}/NAME/{long}"), 1),
-    ] {
-        check_offline_session(|bench, client| {
-            for number in 0..count {
-                subscribe(
-                    bench,
-                    client,
-                    &shape.replace("NAME", &format!("{client}-{number}")).into(),
-                );
-            }
+fn will(message: Arc<Message>) -> Store {
+    connected(move |command, _| {
+        command.will = Some(WillRecord {
+            message: Arc::clone(&message),
+            delay_interval_s: 0,
         });
+    })
+}
+
+fn retained(message: Arc<Message>) -> Store {
+    Box::new(move |bench, name| {
+        let message = Arc::new(Message {
+            topic: format!("{name}/{}", message.topic).into(),
+            ..Message::clone(&message)
+        });
+        bench.run(Command::Retain { message });
+    })
+}
+
+fn with_properties(count: usize, name: &str, value: &str) -> Arc<Message> {
+    Arc::new(Message {
+        user_properties: vec![(name.into(), value.into()); count],
+        ..Message::clone(&message("t"))
+    })
+}
+
+fn user() -> Store {
+    Box::new(|bench, name| {
+        let record = (name.into(), "x".repeat(150).into());
+        bench.run(AccessCommand::Insert(vec![record]).into());
+    })
+}
+
+/// A channel that has got `count` commands.
+fn channel(count: usize, command: fn(ByteString, Arc<Content>) -> ChannelCommand) -> Store {
+    Box::new(move |bench, name| {
+        for _ in 0..count {
+            bench.run(command(name.into(), Arc::default()).into());
+        }
+    })
+}
+
+fn send(name: ByteString, content: Arc<Content>) -> ChannelCommand {
+    ChannelCommand::Send {
+        name,
+        content,
+        delivery: Default::default(),
+        capacity: Default::default(),
+        channels_max: 1000,
     }
 }
 
-#[test]
-fn the_price_of_a_queue_follows_its_entries() {
-    for (entries, expiry_s, payload_bytes) in [
-        (1, None, 1),
-        (1, Some(60), 1),
-        (40, None, 1),
-        (40, Some(60), 1),
-        (4, None, 16 * 1024),
-    ] {
-        check_offline_session(|bench, client| {
-            for _ in 0..entries {
-                let message = expiring("t", expiry_s, bench.now_ms)
-                    .detached_with(vec![0; payload_bytes].into());
-                bench.enqueue(client, &Arc::new(message));
-            }
-        });
+fn append(name: ByteString, content: Arc<Content>) -> ChannelCommand {
+    ChannelCommand::Append {
+        name,
+        content,
+        retention: Default::default(),
+        channels_max: 1000,
     }
 }
 
+#[rustfmt::skip]
+fn kinds() -> Vec<(&'static str, Store)> {
+    let long = || "x".repeat(2000);
+    let long_names = move |command: &mut ConnectCommand, client: &str| {
+        let facts = Arc::make_mut(&mut command.facts);
+        facts.username = Some(long().into());
+        facts.tls = TlsNames::new(Some(long().into()), Some(vec![client.into(); 50]));
+    };
+    let long_id = move |bench: &mut Bench, id: &str| open(bench, &(long() + id), |_| {});
+    vec![
+        ("offline session", offline(|_, _| {})),
+        ("session with a long client id", Box::new(long_id)),
+        ("session with long user and TLS names", connected(long_names)),
+        ("99 Packet Identifiers", packet_identifiers()),
+        ("Will", will(message("t"))),
+        ("Will with long fields", will(made_of(&long().into(), 1))),
+        ("Will with 100 user properties", will(with_properties(100, "k", "v"))),
+        ("1 own filter", filters(1, "devices/ID/commands")),
+        ("50 own filters", filters(50, "devices/ID/NO")),
+        ("10 own wildcard filters", filters(10, "site/ID/NO/+")),
+        ("10 own filters with common levels", filters(10, "a/b/c/d/e/f/+/g/ID-NO")),
+        ("1 own long filter", filters(1, &format!("ID/{}", long()))),
+        ("1 own long wildcard filter", filters(1, &format!("ID/{}/#", long()))),
+        ("1 own filter of 200 levels", filters(1, &format!("ID/{}#", "a/".repeat(200)))),
+        ("20 common filters", filters(20, "fleet/config/NO")),
+        ("20 common wildcard filters", filters(20, "fleet/+/config/NO/#")),
+        ("100 common wildcard filters", filters(100, "fleet/+/config/NO/#")),
+        ("1 common long filter", filters(1, &format!("{}/#", long()))),
+        ("10 own groups", filters(10, "$share/g/ID/NO")),
+        ("10 own groups of one filter", filters(10, "$share/ID-NO/jobs")),
+        ("1 own group with long names", filters(1, &format!("$share/{0}/ID/{0}", long()))),
+        ("10 own groups with queues", shared_queues()),
+        ("1 common group", filters(1, "$share/workers/jobs/+")),
+        ("10 common groups", filters(10, "$share/workers/jobs/NO/+")),
+        ("1 queued message", queue(1, None, 1)),
+        ("17 queued messages", queue(17, None, 1)),
+        ("129 queued messages", queue(129, None, 1)),
+        ("256 queued messages", queue(256, None, 1)),
+        ("1 queued message that expires", queue(1, Some(60), 1)),
+        ("40 queued messages that expire", queue(40, Some(60), 1)),
+        ("4 queued messages of 16 KiB", queue(4, None, 16 * 1024)),
+        ("retained message", retained(message("t"))),
+        ("retained message that expires", retained(expiring("t", Some(60), 1_000_000))),
+        ("retained message with long fields", retained(made_of(&"a/".repeat(1000).into(), 1))),
+        ("retained message with 100 empty user properties", retained(with_properties(100, "", ""))),
+        ("retained message with 100 short user properties", retained(with_properties(100, "k", "v"))),
+        ("retained message with 3 user properties", retained(with_properties(3, "trace-id", &"7".repeat(32)))),
+        ("user", user()),
+        ("queue channel with 1 message", channel(1, send)),
+        ("queue channel with 100 messages", channel(100, send)),
+        ("store channel with 1 event", channel(1, append)),
+        ("store channel with 100 events", channel(100, append)),
+    ]
+}
+
 #[test]
-fn the_price_of_a_retained_message_follows_its_fields() {
-    for (levels, properties) in [(0, 0), (1000, 0), (0, 100)] {
-        check_price(|bench, name| {
-            let message = made_of(&format!("{name}{}", "/a".repeat(levels)).into(), properties);
-            bench.run(Command::Retain { message });
-        });
+fn the_count_of_each_kind_of_state_is_near_its_memory() {
+    let mut wrong = Vec::new();
+    for (kind, store) in kinds() {
+        let (measured, counted) = measure(&store);
+        let ratio = counted as f64 / measured as f64;
+        println!("{kind}: {measured} bytes, counted as {counted} ({ratio:.2})");
+        if !(0.8..=1.5).contains(&ratio) {
+            wrong.push((kind, ratio));
+        }
+    }
+    assert_eq!(wrong, []);
+}
+
+#[test]
+fn an_offline_session_with_one_subscription_is_small() {
+    let (measured, counted) = measure(&filters(1, "ID/commands"));
+    assert!(measured <= 1200 && counted <= 1300);
+}
+
+#[test]
+fn a_subscription_is_charged_at_least_what_it_adds_to_the_count() {
+    let mut bench = Bench::new();
+    let routing = Table::new();
+    let connection = RouteState {
+        connection: Some(CONNECTION.key()),
+        persistent: true,
+    };
+    for client in ["first", "second"] {
+        open(&mut bench, client, |_| {});
+        routing.set_state(0, &client.into(), connection);
+        for text in ["t", "a/+/#", "a/+/b", "$share/g/t", "$share/g/c/+"] {
+            let count = |bench: &Bench| bench.state.footprint().total() + routing.footprint();
+            let filter = SubscriptionFilter::parse(&text.into()).unwrap();
+            let (before, charge) = (count(&bench), added_subscription_bytes(&routing, &filter));
+            subscribe(&mut bench, client, &text.into());
+            let options = subscription("", QoS::AtLeastOnce).options;
+            routing.subscribe(0, &client.into(), &filter, options, None);
+            let added = count(&bench) - before;
+            assert!(added <= charge && charge <= subscription_bytes(&filter));
+            assert!(client == "first" || charge == added, "{text}");
+        }
     }
 }
 

@@ -106,6 +106,7 @@ impl<M: Fn(&Footprint) -> Option<MemoryUse>> Monitor<M> {
             stored = stored + stored;
             stored.queues += shards.iter().map(|shard| shard.stored_bytes()).sum::<u64>();
         }
+        stored.subscriptions += self.node.routing.footprint();
         stored
     }
 

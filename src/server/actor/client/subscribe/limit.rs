@@ -10,8 +10,8 @@ use crate::actor::memory::state::Need;
 use crate::mqtt::ReasonCode;
 use crate::replica::State;
 use crate::replica::command::SubscriptionRecord;
-use crate::replica::footprint::subscription_bytes;
-use crate::routing::filter_weight;
+use crate::replica::footprint::added_subscription_bytes;
+use crate::routing::{Table, filter_weight};
 use crate::session::{Subscription, Ticket};
 use crate::telemetry::RateLimited;
 
@@ -21,10 +21,10 @@ static AT_LIMIT: RateLimited = RateLimited::new(Duration::from_secs(5));
 /// do so when the cluster has no room for growth.
 const ORDINARY_WEIGHT: usize = 32;
 
-fn price<'a>(subscriptions: impl IntoIterator<Item = &'a Subscription>) -> u64 {
+fn price<'a>(routing: &Table, subscriptions: impl IntoIterator<Item = &'a Subscription>) -> u64 {
     subscriptions
         .into_iter()
-        .map(|it| subscription_bytes(&it.filter))
+        .map(|it| added_subscription_bytes(routing, &it.filter))
         .sum()
 }
 
@@ -43,7 +43,8 @@ impl Client {
         let (stored, _) = self.count_subscriptions(&[]);
         let count = stored + pending_at_most + subscriptions.len();
         let weight = self.weight_with(&subscriptions) + pending_bytes;
-        let (node, bytes) = (self.local.node(), price(&subscriptions));
+        let node = self.local.node();
+        let bytes = price(&node.routing, &subscriptions);
         if self.rules().limits.allows_subscriptions(count, weight)
             && node.memory_room().is_ample(Need::Growth, bytes)
             && let Ok(charge) = node.try_charge(Cost::item(Need::Growth, bytes))
@@ -105,7 +106,8 @@ impl Client {
         } else {
             Need::Growth
         };
-        let charge = self.local.node().charge(Cost::item(need, price(new)));
+        let node = self.local.node();
+        let charge = node.charge(Cost::item(need, price(&node.routing, new)));
         if let Err(lack) = charge {
             let finding = match lack {
                 Lack::Disk => "SUBSCRIBE: a node has reached its disk reserve",
