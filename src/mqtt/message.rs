@@ -6,6 +6,10 @@ use serde::{Deserialize, Serialize};
 
 use super::{QoS, UserProperties};
 
+/// The memory of a decoded user property beyond its text: 64 bytes in its list, and the smallest
+/// allocation for each of its two strings.
+pub(crate) const PROPERTY_OVERHEAD_BYTES: usize = 96;
+
 /// An Application Message: parsed once, shared by reference (`Arc<Message>`) by every receiver.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Message {
@@ -71,6 +75,8 @@ impl Message {
 
     /// Bytes this message takes in a queue: payload, topic, properties and a fixed allowance for
     /// the objects around them.
+    // Replicated limits and stored records have this value, so it must never change. A budget for
+    // memory counts `memory_bytes`.
     pub fn size_bytes(&self) -> usize {
         let properties: usize = self
             .user_properties
@@ -81,6 +87,18 @@ impl Message {
             + self.response_topic.as_ref().map_or(0, |s| s.len())
             + self.correlation_data.as_ref().map_or(0, Bytes::len);
         self.payload.len() + self.topic.len() + properties + optional + Self::OVERHEAD_BYTES
+    }
+
+    /// Bytes this message takes in memory.
+    #[doc(hidden)]
+    pub fn memory_bytes(&self) -> usize {
+        self.size_bytes() + self.property_overhead_bytes()
+    }
+
+    /// The memory of the user properties beyond their text.
+    #[doc(hidden)]
+    pub fn property_overhead_bytes(&self) -> usize {
+        self.user_properties.len() * PROPERTY_OVERHEAD_BYTES
     }
 
     /// A copy for long-term storage. The fields of a received message are slices, which keep their

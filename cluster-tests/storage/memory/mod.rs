@@ -15,5 +15,6 @@ mod downloads;
 mod mark;
 mod operator;
 mod prices;
+mod properties;
 mod waiting_publishers;
 mod will_bursts;

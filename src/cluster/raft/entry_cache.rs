@@ -7,8 +7,8 @@ use openraft::entry::RaftEntry;
 
 use super::type_config::Entry;
 
-/// Encoded bytes that one group caches for lagging followers. Decoded entries take about three
-/// times as much.
+/// The `counted_bytes` that one group caches for lagging followers. Decoded entries take about
+/// three times as much.
 const CACHE_BYTES_MAX: usize = 512 * 1024;
 
 /// A contiguous run of entries up to the last of the log.

@@ -1,6 +1,8 @@
 //! Estimates command sizes, to bound pending commands and log entries. Fixed parts are rounded up.
 
-use crate::mqtt::{GroupId, SubscriptionFilter};
+use std::sync::Arc;
+
+use crate::mqtt::{GroupId, Message, SubscriptionFilter};
 use crate::replica::{Command, Target};
 
 /// Limits of one log entry: commands, and approximate bytes.
@@ -13,8 +15,38 @@ pub const COMMAND_BYTES_MAX: usize = 32 * 1024 * 1024;
 
 const FIXED: usize = 96;
 
-/// The approximate size of a command. Includes every string whose length a client chooses.
+/// The approximate size of a command in memory. Only its encoding makes it exceed
+/// `COMMAND_BYTES_MAX`, because earlier releases stored messages with far more user properties.
 pub fn command_bytes(command: &Command) -> usize {
+    let encoded = encoded_bytes(command);
+    encoded + property_overhead_bytes(command).min(COMMAND_BYTES_MAX.saturating_sub(encoded))
+}
+
+/// The memory that the user properties of a command's messages take beyond their text.
+pub fn property_overhead_bytes(command: &Command) -> usize {
+    let of = |message: &Arc<Message>| message.property_overhead_bytes();
+    match command {
+        Command::Enqueue { message, .. }
+        | Command::Receive { message, .. }
+        | Command::Retain { message } => of(message),
+        Command::Connect(connect) | Command::ConnectWithin { connect, .. } => {
+            connect.will.as_ref().map_or(0, |will| of(&will.message))
+        }
+        Command::QueueRetained(page) => page.entries.iter().map(|it| of(&it.message)).sum(),
+        Command::Take(take) => {
+            let enqueued = take.enqueue.iter().map(|(message, _)| message);
+            let messages = enqueued.chain(&take.retain).chain(&take.republish);
+            messages.map(of).sum()
+        }
+        Command::Whole { command, .. } | Command::Unheard(command) => {
+            property_overhead_bytes(command)
+        }
+        _ => 0,
+    }
+}
+
+/// Includes every string whose length a client chooses.
+fn encoded_bytes(command: &Command) -> usize {
     FIXED
         + match command {
             Command::Connect(connect) | Command::ConnectWithin { connect, .. } => {
@@ -90,8 +122,8 @@ pub fn command_bytes(command: &Command) -> usize {
             | Command::RemoveSession { client, .. }
             | Command::Kick { client, .. } => client.len(),
             Command::Part(part) => part.bytes.len(),
-            Command::Whole { command, cut } => command_bytes(command) + cut.len() * 4,
-            Command::Unheard(command) => command_bytes(command),
+            Command::Whole { command, cut } => encoded_bytes(command) + cut.len() * 4,
+            Command::Unheard(command) => encoded_bytes(command),
             Command::NodeDown { .. }
             | Command::TrimOutbox { .. }
             | Command::Expire { .. }
@@ -124,6 +156,29 @@ mod tests {
     use crate::mqtt::packet::{QoS, RetainHandling, SubscriptionOptions};
     use crate::replica::ConnectionRef;
     use crate::replica::command::SubscriptionRecord;
+
+    #[test]
+    fn user_properties_count_with_their_memory_but_make_no_command_too_large() {
+        let estimate = |properties| {
+            let message = Arc::new(Message {
+                topic: "t".into(),
+                payload: Default::default(),
+                qos: QoS::AtLeastOnce,
+                retain: true,
+                payload_format_indicator: None,
+                content_type: None,
+                response_topic: None,
+                correlation_data: None,
+                user_properties: vec![Default::default(); properties],
+                message_expiry_interval: None,
+                received_at_ms: 0,
+                origin: crate::mqtt::Origin::Broker,
+            });
+            command_bytes(&Command::Retain { message })
+        };
+        assert_eq!(estimate(1000) - estimate(0), 96_000);
+        assert_eq!(estimate(700_000), COMMAND_BYTES_MAX);
+    }
 
     #[test]
     fn the_estimate_of_a_subscribe_counts_its_long_filters() {

@@ -22,7 +22,7 @@ use super::encoding::{decode, decode_header, encode};
 use super::entry_cache::EntryCache;
 use super::flush_delay::FlushDelay;
 use super::rounds::Rounds;
-use super::type_config::{Entry, LogId, Payload, TypeConfig, Vote, header};
+use super::type_config::{Entry, LogId, Payload, TypeConfig, Vote, counted_bytes, header};
 
 /// Maximum entry bytes in one replication request. At least one entry is sent.
 const APPEND_BYTES_MAX: usize = 512 * 1024;
@@ -206,11 +206,12 @@ impl RaftLog {
             let read = self.store.read(next..=to).map_err(io::Error::other)?;
             let is_short = (read.len() as u64) < to - next + 1;
             for (index, encoded) in read {
-                bytes += encoded.len();
-                if !found.is_empty() && bytes > bytes_max {
+                if !found.is_empty() && bytes + encoded.len() > bytes_max {
                     return Ok(found);
                 }
-                found.push(decode_entry(index, &encoded)?);
+                let entry = decode_entry(index, &encoded)?;
+                bytes += counted_bytes(&entry, encoded.len());
+                found.push(entry);
             }
             if is_short {
                 break;
@@ -332,7 +333,8 @@ impl RaftLogStorage<TypeConfig> for RaftLog {
             for (entry, size) in decoded {
                 self.appended_bytes
                     .fetch_add(size as u64, Ordering::Relaxed);
-                cache.push(entry, size);
+                let counted = counted_bytes(&entry, size);
+                cache.push(entry, counted);
             }
         }
         let delay = encoded

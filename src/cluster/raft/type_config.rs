@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::replica::meta::MetaCommand;
 use crate::replica::{NodeId, Proposal};
 
-use super::estimate::command_bytes;
+use super::estimate::{command_bytes, property_overhead_bytes};
 use super::runtime::Runtime;
 use super::state_machine::StateMachine;
 
@@ -56,6 +56,19 @@ pub fn header(entry: &Entry) -> Entry {
         },
         EntryPayload::Blank | EntryPayload::Membership(_) => entry.clone(),
     }
+}
+
+/// What an entry counts towards the limits on decoded entries. Short user properties take far more
+/// than their encoding.
+pub(super) fn counted_bytes(entry: &Entry, encoded_bytes: usize) -> usize {
+    let EntryPayload::Normal(Payload::Shard(proposal)) = &entry.payload else {
+        return encoded_bytes;
+    };
+    let commands = proposal
+        .batches
+        .iter()
+        .flat_map(|batch| batch.commands.iter());
+    encoded_bytes + commands.map(property_overhead_bytes).sum::<usize>()
 }
 
 /// The payload of a log entry. openraft clones entries for each follower, so the content is shared.

@@ -713,7 +713,7 @@ impl Link {
         let acknowledgement = packet_id.map(|id| kind(PublishAck::new(id, ReasonCode::Success)));
         self.inbox_bytes += message
             .as_ref()
-            .map_or(size_of::<Received>(), Message::size_bytes);
+            .map_or(size_of::<Received>(), Message::memory_bytes);
         self.inbox.push(Received {
             message,
             acknowledgement,

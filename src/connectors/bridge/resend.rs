@@ -111,7 +111,7 @@ impl Source {
                     && source_of(&message) != Some(self.name.as_str())
                     && !(opened_ms..=now_ms).contains(&message.received_at_ms)
                 {
-                    bytes += message.size_bytes();
+                    bytes += message.memory_bytes();
                     messages.push_back(message);
                 }
             }

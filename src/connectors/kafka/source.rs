@@ -286,7 +286,7 @@ impl Source {
         ) {
             match message {
                 Ok(message) => {
-                    batch.bytes += message.size_bytes();
+                    batch.bytes += message.memory_bytes();
                     batch.messages.push((
                         Message {
                             origin: origin.clone(),

@@ -347,7 +347,7 @@ impl ClientQueue {
         let number = self.next;
         self.next += 1;
         if kind == Kind::Qos0 {
-            self.qos0_bytes += delivery.message.size_bytes();
+            self.qos0_bytes += delivery.message.memory_bytes();
         }
         if let Some(at_ms) = delivery.message.expires_at_ms() {
             self.expiries.insert((at_ms, number, kind));
@@ -373,7 +373,7 @@ impl ClientQueue {
     fn note_taken(&mut self, kind: Kind, delivery: &Delivery) {
         if kind == Kind::Qos0 {
             // Equals the amount that `append` added, because a shared message is immutable.
-            self.qos0_bytes -= delivery.message.size_bytes();
+            self.qos0_bytes -= delivery.message.memory_bytes();
         }
     }
 

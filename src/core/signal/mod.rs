@@ -41,7 +41,7 @@ impl Signal {
             Self::Lifecycle(_) => 0,
             Self::Dropped(Dropped { message, .. })
             | Self::Expired(Expired { message, .. })
-            | Self::Dead(Dead { message, .. }) => message.size_bytes(),
+            | Self::Dead(Dead { message, .. }) => message.memory_bytes(),
         }
     }
 }

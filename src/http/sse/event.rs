@@ -69,7 +69,7 @@ impl Event {
     }
 
     pub(super) fn size_bytes(&self) -> usize {
-        self.message.size_bytes()
+        self.message.memory_bytes()
     }
 }
 

@@ -281,7 +281,7 @@ impl Feeds {
     fn deliver(&self, window: &Rc<Window>, content: &Content, event: Option<EventId>) -> u64 {
         let message = message_of(&window.subscribed.canonical.filter, content);
         let token = self.last_token.get() + 1;
-        let bytes = message.size_bytes();
+        let bytes = message.memory_bytes();
         self.last_token.set(token);
         window.messages.set(window.messages.get() + 1);
         window.bytes.set(window.bytes.get() + bytes);

@@ -23,11 +23,6 @@ impl Reader {
         self.rest.is_empty()
     }
 
-    /// Bytes left.
-    pub(super) fn len(&self) -> usize {
-        self.rest.len()
-    }
-
     /// Takes all that is left.
     pub(super) fn take_rest(&mut self) -> Bytes {
         std::mem::take(&mut self.rest)

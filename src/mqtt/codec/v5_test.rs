@@ -256,8 +256,15 @@ fn values_out_of_range_are_protocol_errors() {
 
 #[test]
 fn user_properties_above_5_mib_are_too_large() {
-    let one = [b"\x26\xFF\xFF", "n".repeat(65_535).as_bytes(), b"\0\0"].concat();
-    for (count, expected) in [(79, None), (80, Some(ReasonCode::PacketTooLarge))] {
+    let long = [b"\x26\xFF\xFF", "n".repeat(65_535).as_bytes(), b"\0\0"].concat();
+    let short = b"\x26\0\x01k\0\x01v".to_vec();
+    let too_large = Some(ReasonCode::PacketTooLarge);
+    for (one, count, expected) in [
+        (&long, 79, None),
+        (&long, 80, too_large),
+        (&short, 53_498, None),
+        (&short, 53_499, too_large),
+    ] {
         let mut body = BytesMut::from(&b"\0\x01t"[..]);
         body.var_int(u32::try_from(one.len() * count).unwrap());
         body.extend_from_slice(&one.repeat(count));

@@ -103,7 +103,7 @@ impl<'a> Reader<'a> {
         let mut bytes = 0;
         let fits = |item: &&Item| {
             let is_first = bytes == 0;
-            bytes += item.message.size_bytes();
+            bytes += item.message.memory_bytes();
             is_first || (item.id.position <= through && bytes <= self.bytes_max)
         };
         &self.items[..self.items.iter().take(messages).take_while(fits).count()]
@@ -174,7 +174,7 @@ impl<'a> Reader<'a> {
             let Some(message) = entry.and_then(|entry| entry.message) else {
                 continue;
             };
-            bytes += message.size_bytes();
+            bytes += message.memory_bytes();
             if !items.is_empty() && bytes > self.bytes_max {
                 break;
             }
@@ -226,7 +226,7 @@ impl<'a> Reader<'a> {
                     break;
                 };
                 if let Some(message) = entry.message {
-                    let bytes = message.size_bytes();
+                    let bytes = message.memory_bytes();
                     if !self.items.is_empty() && self.bytes + bytes > self.bytes_max {
                         self.is_full = true;
                         return;
@@ -265,7 +265,7 @@ impl<'a> Reader<'a> {
 }
 
 fn size_bytes(items: &[Item]) -> usize {
-    items.iter().map(|item| item.message.size_bytes()).sum()
+    items.iter().map(|item| item.message.memory_bytes()).sum()
 }
 
 /// Drops the messages that are queued now. `count` gets their number after each step.

@@ -73,7 +73,7 @@ impl Concurrent {
 
     pub(super) fn begin(&mut self, mut sink: impl Sink, item: Item, deadline: Option<Duration>) {
         let position = item.id.position;
-        self.bytes.insert(position, item.message.size_bytes());
+        self.bytes.insert(position, item.message.memory_bytes());
         let overdue = sleep(deadline.unwrap_or(Duration::MAX));
         self.tasks
             .spawn(async move { (position, write(&mut sink, vec![item], overdue).await) });

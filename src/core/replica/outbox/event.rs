@@ -69,9 +69,9 @@ impl OutboxEvent {
         self
     }
 
-    /// Bytes of its message; 0 where there is none.
+    /// The memory of its message; 0 where there is none.
     pub fn size_bytes(&self) -> usize {
-        message_of_event(self).map_or(0, |message| message.size_bytes())
+        message_of_event(self).map_or(0, |message| message.memory_bytes())
     }
 }
 

@@ -12,11 +12,11 @@
 //! A state without a disk (`State::new`) keeps everything in memory.
 
 use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
 
 use ahash::RandomState;
 
 use super::slot::QueueEntry;
-use crate::replica::message::with_payload;
 use crate::replica::payloads::{APART_BYTES_MIN, Buffer, DiskReader};
 use crate::replica::records::{
     PayloadId, QueueOwner, ReadError, RecordError, Reference, damaged, decode_with_reference,
@@ -80,8 +80,8 @@ fn read_entries(
         }
         match decode_entry(key, value) {
             Ok((entry, reference)) => {
+                bytes += value.len() + entry.property_overhead_bytes();
                 read.push((entry, reference.map(|reference| reference.id)));
-                bytes += value.len();
                 bytes < READ_BYTES_MAX && read.len() < READ_ENTRIES_MAX
             }
             Err(error) => {
@@ -122,30 +122,29 @@ pub(crate) fn fetch_entries(
         }
         if is_spent
             && !force
-            && id.map_or(entry.size_bytes() >= APART_BYTES_MIN, |id| {
+            && id.map_or(entry.memory_bytes() >= APART_BYTES_MIN, |id| {
                 !disk.loaded.contains(id)
             })
         {
             return Ok(None);
         }
-        match (&mut entry.message, id) {
-            (Some(message), Some(id)) => {
+        if let Some(message) = &mut entry.message {
+            // What this read has decoded. A stored payload has its own charge.
+            let decoded_bytes = message.payload.len() + message.property_overhead_bytes();
+            if let Some(id) = id {
                 match disk.loaded.resolve(message, id, || disk.payload(id, true)) {
                     Ok(Some(whole)) => *message = whole,
                     Err(error) if !error.is_damaged() || entries.is_empty() => return Err(error),
                     Ok(None) | Err(_) => break,
                 }
             }
-            (Some(message), None) if message.payload.len() >= CHARGED_BYTES_MIN => {
-                let charge = disk.fetched.force(message.payload.len());
-                *message = with_payload(
-                    message,
-                    Buffer::new(message.payload.clone(), Some(charge)).share(),
-                );
+            if decoded_bytes >= CHARGED_BYTES_MIN {
+                let charge = disk.fetched.force(decoded_bytes);
+                let payload = &mut Arc::make_mut(message).payload;
+                *payload = Buffer::new(payload.clone(), Some(charge)).share();
             }
-            (Some(_) | None, _) => {}
         }
-        bytes += entry.size_bytes();
+        bytes += entry.memory_bytes();
         entries.push(entry);
     }
     Ok(Some(entries))
@@ -199,7 +198,7 @@ impl ReadAhead {
         let bytes: usize = read
             .as_slice()
             .iter()
-            .map(|(entry, _)| entry.size_bytes())
+            .map(|(entry, _)| entry.memory_bytes())
             .sum();
         if self.entries + read.len() >= READ_AHEAD_MAX || self.bytes + bytes >= READ_AHEAD_BYTES_MAX
         {

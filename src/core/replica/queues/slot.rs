@@ -30,6 +30,16 @@ impl QueueEntry {
             .map_or(0, |message| message.size_bytes())
     }
 
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.size_bytes() + self.property_overhead_bytes()
+    }
+
+    pub(crate) fn property_overhead_bytes(&self) -> usize {
+        self.message
+            .as_ref()
+            .map_or(0, |message| message.property_overhead_bytes())
+    }
+
     /// An entry for a shared queue. The member's options and granted QoS are applied at dispatch.
     pub(crate) fn for_group(message: &Arc<Message>) -> Self {
         Self {
@@ -281,7 +291,7 @@ impl Slot {
 
     /// Keeps a written message in memory if `budget` allows it, and evicts it otherwise.
     pub(crate) fn keep_within(&mut self, budget: &Arc<Budget>) {
-        let Some(bytes) = self.message().map(|message| message.size_bytes()) else {
+        let Some(bytes) = self.message().map(|message| message.memory_bytes()) else {
             return;
         };
         match (budget.charge(bytes), self.entry(), self.rest.as_deref_mut()) {

@@ -5,7 +5,7 @@ use crate::mqtt::{Message, QoS, SubscriptionIds};
 use crate::replica::command::{Assignment, Command, ConnectCommand, Target};
 use crate::replica::event::Event;
 use crate::replica::ids::ShardId;
-use crate::replica::queues::{QueueRead, QueueStep};
+use crate::replica::queues::{QueueRead, QueueStep, READ_ENTRIES_MAX};
 use crate::replica::testing::{
     Bench, Disk, connect, disconnect, expiring, group, message, on, outbox_of, subscription,
     to_session,
@@ -157,7 +157,7 @@ fn a_fetch_reads_a_run_at_once_and_skips_removed_entries() {
     assert_eq!(read[0].subscription_ids, SubscriptionIds::from_iter([7]));
     assert_eq!(
         fetch.clone().of(100, 199).run().unwrap().len(),
-        crate::replica::queues::READ_ENTRIES_MAX
+        READ_ENTRIES_MAX
     );
     bench.connect(connect("c", on(1, 1, 2)));
     bench.acknowledge("c", on(1, 1, 2), 12, QueueStep::Completed);
@@ -594,4 +594,42 @@ fn all_messages_of_a_queue_expire_together() {
     let limit = bench.state.expire_batch_len(bench.now_ms, 1_000, 10_000);
     let (_, events) = bench.run(Command::Expire { limit });
     assert_eq!(outbox_of(&events), ["expire t"; 50]);
+}
+
+fn with_empty_properties(count: usize) -> Arc<Message> {
+    Arc::new(Message {
+        user_properties: vec![Default::default(); count],
+        ..Message::clone(&message("t"))
+    })
+}
+
+#[test]
+fn user_properties_count_towards_the_budgets_for_resident_and_fetched_messages() {
+    let message = with_empty_properties(100);
+    let (mut bench, disk) = bench(2 * message.memory_bytes(), 100, false);
+    for _ in 0..READ_ENTRIES_MAX {
+        bench.enqueue("c", &Arc::new(message.detached()));
+    }
+    disk.write(&mut bench.state);
+    assert_eq!(in_memory(&bench.state.read_queue("c", 0, 100)).len(), 2);
+
+    offline(&mut bench);
+    disk.write(&mut bench.state);
+    bench.state = disk.load(BUDGET_BYTES);
+    let fetch = bench.state.read_queue("c", 0, 100).fetch.unwrap();
+    let fetched = fetch.run().unwrap();
+    assert!((2..READ_ENTRIES_MAX / 2).contains(&fetched.len()));
+    assert!(bench.state.fetched_bytes() >= fetched.len() * message.property_overhead_bytes());
+    assert_eq!(fetched[0].message, Some(message));
+    drop(fetched);
+    assert_eq!(bench.state.fetched_bytes(), 0);
+}
+
+/// Nodes of all releases must agree on whether a queue has reached its limit in bytes.
+#[test]
+fn a_queue_counts_only_the_text_of_user_properties() {
+    let (mut bench, _) = bench(BUDGET_BYTES, 100, false);
+    bench.enqueue("c", &with_empty_properties(100));
+    let queue = &bench.state.stored_session("c").unwrap().queue;
+    assert_eq!(queue.bytes(), ("t".len() + "payload".len() + 160) as u64);
 }

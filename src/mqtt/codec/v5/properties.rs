@@ -10,10 +10,12 @@ use bytestring::ByteString;
 use crate::codec::DecodeError;
 use crate::codec::reader::Reader;
 use crate::codec::writer::{Counter, Sink, VAR_INT_MAX};
+use crate::message::PROPERTY_OVERHEAD_BYTES;
 use crate::property::id;
 use crate::{ReasonCode, UserProperties};
 
-/// Limit on the encoded size of all User Properties in one list.
+/// Limit on the memory of all User Properties in one list. Short ones take far more than their
+/// encoding.
 const USER_PROPERTIES_LEN_MAX: usize = 5 * 1024 * 1024;
 
 /// Decodes the properties of one packet type.
@@ -146,16 +148,16 @@ impl Values {
     }
 
     pub(super) fn user_property(&mut self, list: &mut UserProperties) -> Result<(), DecodeError> {
-        let before = self.reader.len();
-        let property = (self.reader.string()?, self.reader.string()?);
-        self.user_properties_len += 1 + (before - self.reader.len());
+        let name = self.reader.string()?;
+        let value = self.reader.string()?;
+        self.user_properties_len += PROPERTY_OVERHEAD_BYTES + name.len() + value.len();
         if self.user_properties_len > USER_PROPERTIES_LEN_MAX {
             return Err(DecodeError::Code(
                 ReasonCode::PacketTooLarge,
-                "user properties are larger than 5 MiB",
+                "user properties are larger than 5 MiB, with 96 bytes added for each",
             ));
         }
-        list.push(property);
+        list.push((name, value));
         Ok(())
     }
 }

@@ -257,7 +257,7 @@ impl LiveSubscribers {
 
     /// Counts a message for the node, and returns the bytes of the others.
     fn hold(&self, message: &Arc<Message>) -> (Arc<Held>, usize) {
-        let bytes = message.size_bytes();
+        let bytes = message.memory_bytes();
         let held = Held {
             message: Arc::clone(message),
             bytes,
@@ -387,7 +387,7 @@ mod tests {
         );
         for size in sizes {
             let message = message(*size);
-            let bytes = message.size_bytes();
+            let bytes = message.memory_bytes();
             live.bytes.fetch_add(bytes, Ordering::Relaxed);
             queue.push(
                 &Arc::new(Held {

@@ -28,7 +28,7 @@ pub(crate) enum Arrival {
 impl Arrival {
     fn bytes(&self) -> usize {
         match self {
-            Self::Whole(delivery) => delivery.message.size_bytes(),
+            Self::Whole(delivery) => delivery.message.memory_bytes(),
             Self::Stored(_) => 0,
         }
     }

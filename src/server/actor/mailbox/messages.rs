@@ -153,7 +153,7 @@ impl HubInput {
     pub(crate) fn message_bytes(&self) -> usize {
         match self {
             Self::Item(item) => item.message_bytes(),
-            Self::Packed { message, targets } => message.size_bytes() + targets.size_bytes(),
+            Self::Packed { message, targets } => message.memory_bytes() + targets.size_bytes(),
         }
     }
 }
@@ -221,10 +221,10 @@ impl HubItem {
         match self {
             Self::Publish { message, targets } => {
                 let each = size_of::<LocalTarget>() + size_of::<Delivery>();
-                message.size_bytes() + targets.len().saturating_sub(1) * each
+                message.memory_bytes() + targets.len().saturating_sub(1) * each
             }
             Self::Enqueue { delivery, .. } | Self::Dispatch { delivery, .. } => {
-                delivery.message.size_bytes()
+                delivery.message.memory_bytes()
             }
             _ => 0,
         }

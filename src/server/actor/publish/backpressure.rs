@@ -58,12 +58,13 @@ pub(super) fn check(
     let window = windows.window();
     let unit = unit(node);
     let bytes = message.size_bytes() as u64;
+    let memory_bytes = message.memory_bytes();
     let has_room = |usage: Usage<'_>, weight| {
         usage.has_room(weight, window) && !offer.behind.contains(&usage.key())
     };
     // Most messages are small and have one receiver with room.
     if let ([only], []) = (matches.clients.as_slice(), matches.groups.as_slice())
-        && bytes * u64::from(node.settings.queue.max_queue_size)
+        && memory_bytes as u64 * u64::from(node.settings.queue.max_queue_size)
             <= resources
                 .queue_max_bytes
                 .min(resources.memory_queue_max_bytes)
@@ -75,7 +76,7 @@ pub(super) fn check(
     }
     let stored = unit.max(fraction(bytes, resources.queue_max_bytes));
     let in_memory = unit.max(fraction(
-        node.memory().limits.weight(message.size_bytes()) as u64,
+        node.memory().limits.weight(memory_bytes) as u64,
         resources.memory_queue_max_bytes,
     ));
     // Each receiver with a queue, by its index for `Watched::at`.

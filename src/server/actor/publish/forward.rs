@@ -154,7 +154,7 @@ fn push(
         return give_up(node, forwarded, Err(SubmitError::Overloaded));
     }
     stream.large += usize::from(is_large(&forwarded));
-    let bytes = forwarded.message.size_bytes() + size_of_val(forwarded.receivers.as_slice());
+    let bytes = forwarded.message.memory_bytes() + size_of_val(forwarded.receivers.as_slice());
     let publisher = forwarded.message.publisher().cloned();
     stream.messages.push(forwarded, publisher, bytes);
     flush(cluster, peer, stream);

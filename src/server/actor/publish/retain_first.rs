@@ -88,7 +88,7 @@ pub(crate) fn route(
     // The shard's limits on pending commands cover a retained message, and the permit of a
     // broadcast covers its receivers.
     let bytes = TASK_BYTES
-        + usize::from(via_outbox || retention.is_none()) * message.size_bytes()
+        + usize::from(via_outbox || retention.is_none()) * message.memory_bytes()
         + usize::from(!reserved.has_permit()) * list_bytes(matches);
     let charge = node.memory().storing.charge(bytes);
     let capacity = reserved.retained.take_if(|_| !via_outbox);

@@ -153,7 +153,7 @@ impl SharedSubscription {
             bytes += self
                 .entries
                 .message(seq)
-                .map_or(0, |message| message.size_bytes());
+                .map_or(0, |message| message.memory_bytes());
         }
     }
 }

@@ -19,7 +19,7 @@ pub(super) struct Offered {
 impl Offered {
     /// Returns the size of the message.
     pub(super) fn insert(&mut self, seq: u64, message: Option<Arc<Message>>) -> usize {
-        let bytes = message.as_ref().map_or(0, |message| message.size_bytes());
+        let bytes = message.as_ref().map_or(0, |message| message.memory_bytes());
         self.bytes += bytes;
         self.forget_unloaded(seq);
         if let Some((_, replaced)) = self.messages.insert(seq, (message, bytes)) {

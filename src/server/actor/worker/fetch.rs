@@ -219,7 +219,7 @@ impl Fetched {
 
     /// Frees a message that exceeds the allowance. Such a message is read alone.
     pub(crate) fn free_above(&mut self, allowance: usize) {
-        let is_large = |message: &Arc<Message>| message.size_bytes() > allowance;
+        let is_large = |message: &Arc<Message>| message.memory_bytes() > allowance;
         self.entries
             .pop_back_if(|entry| entry.message.as_ref().is_some_and(is_large));
     }

@@ -306,7 +306,7 @@ impl Local {
             ..
         }) = self.clients.borrow().get(&connection)
             && (delivery.message.message_expiry_interval.is_none() || !self.node.is_stale())
-            && let (size_bytes, waiting) = (delivery.message.size_bytes(), mailbox.len())
+            && let (size_bytes, waiting) = (delivery.message.memory_bytes(), mailbox.len())
             && size_bytes.saturating_mul(waiting) < self.node.memory().buffers.send_bytes()
             && queue.fast_path.pass(delivery.qos, size_bytes, waiting)
         {

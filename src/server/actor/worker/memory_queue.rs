@@ -88,7 +88,7 @@ impl MemoryQueue {
         receiving: Receiving,
         dropped: impl Fn(&Delivery, DropReason),
     ) -> bool {
-        let size = delivery.message.size_bytes();
+        let size = delivery.message.memory_bytes();
         if !self.make_room(local, &delivery, size, receiving, &dropped) {
             drop_for_bytes(*delivery, &dropped);
             return false;
@@ -207,7 +207,7 @@ impl MemoryQueue {
                 None
             };
             let Some(oldest) = oldest else { return false };
-            to_free = to_free.saturating_sub(oldest.message.size_bytes());
+            to_free = to_free.saturating_sub(oldest.message.memory_bytes());
             drop_for_bytes(*oldest, dropped);
         }
         true
@@ -258,7 +258,7 @@ impl MemoryQueue {
     }
 
     fn hold(&mut self, local: &Local, message: &Arc<Message>, has_weight: bool) {
-        let size = message.size_bytes();
+        let size = message.memory_bytes();
         if size < UNWRITTEN_BYTES_MIN && local.node().memory().buffers.may_copy_batch() {
             return;
         }
@@ -284,7 +284,7 @@ impl MemoryQueue {
         for message in std::mem::take(&mut behind.unwritten) {
             local
                 .ledger
-                .remove(local.node().memory(), &message, message.size_bytes());
+                .remove(local.node().memory(), &message, message.memory_bytes());
         }
         behind.unwritten_bytes = 0;
         self.weight -= std::mem::take(&mut behind.unwritten_weight);
@@ -484,7 +484,7 @@ impl MemoryQueue {
 
     fn remove(&mut self, local: &Local, delivery: &Delivery) {
         let memory = local.node().memory();
-        let size = delivery.message.size_bytes();
+        let size = delivery.message.memory_bytes();
         local.ledger.remove(memory, &delivery.message, size);
         self.waiting_bytes -= size;
         if delivery.qos != QoS::AtMostOnce {

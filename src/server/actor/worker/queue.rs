@@ -132,7 +132,7 @@ struct Batch {
 impl Batch {
     fn add(&mut self, message: Option<&Message>) {
         self.messages += 1;
-        self.bytes += message.map_or(0, Message::size_bytes);
+        self.bytes += message.map_or(0, Message::memory_bytes);
     }
 
     fn is_full(&self) -> bool {

@@ -106,7 +106,7 @@ impl Client {
                 .suspended_mut()
                 .filter(|it| it.set_aside.len() < usize::from(it.uncounted) + IN_FLIGHT_MAX)
         {
-            suspended.bytes += delivery.message.size_bytes();
+            suspended.bytes += delivery.message.memory_bytes();
             suspended.set_aside.push(delivery);
             if suspended.bytes <= UNCOUNTED_BYTES_MAX && suspended.uncounted < UNCOUNTED_MAX {
                 suspended.uncounted += 1;

@@ -87,6 +87,6 @@ fn size_bytes(registration: &Registration) -> usize {
         + registration
             .will
             .as_ref()
-            .map_or(0, |will| will.message.size_bytes())
+            .map_or(0, |will| will.message.memory_bytes())
         + properties.sum::<usize>()
 }

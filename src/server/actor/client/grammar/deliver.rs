@@ -252,7 +252,7 @@ impl Client {
             if state.untracked_bytes > UNTRACKED_BYTES_MAX {
                 return false;
             }
-            state.untracked_bytes += delivery.message.size_bytes();
+            state.untracked_bytes += delivery.message.memory_bytes();
         }
         self.send_in_order(delivery);
         true
@@ -286,7 +286,7 @@ impl Client {
         if source.filter.is_empty() {
             state.untracked_bytes = state
                 .untracked_bytes
-                .saturating_sub(delivery.message.size_bytes());
+                .saturating_sub(delivery.message.memory_bytes());
             return false;
         }
         let is_overdue = state.subscriptions.get(&source.filter).is_none()

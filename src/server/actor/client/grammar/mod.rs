@@ -280,7 +280,7 @@ impl Client {
 
     /// Counts a message that waits for a shard, until the result is passed to `end_waiting`.
     fn count_waiting(&mut self, message: &Message) -> (usize, Option<Charge>) {
-        let bytes = message.size_bytes().min(COUNTED_BYTES_MAX);
+        let bytes = message.memory_bytes().min(COUNTED_BYTES_MAX);
         self.inbound.add_storing(bytes);
         (
             bytes,

@@ -248,7 +248,7 @@ impl Client {
 
     /// Appends a message to the backlog of its topic.
     fn append(&self, held: &mut Held, request: PublishRequest, topic_bytes: usize) {
-        let bytes = request.message.size_bytes() + OVERHEAD_BYTES + topic_bytes;
+        let bytes = request.message.memory_bytes() + OVERHEAD_BYTES + topic_bytes;
         let topic = held.topics.get_mut(&request.message.topic);
         let found = topic.and_then(|topic| {
             Some((

@@ -212,7 +212,7 @@ impl Client {
             ticket, message, ..
         }: &PublishRequest,
     ) -> Storing {
-        let bytes = message.size_bytes().min(COUNTED_BYTES_MAX);
+        let bytes = message.memory_bytes().min(COUNTED_BYTES_MAX);
         self.inbound.storing_bytes += bytes;
         Storing {
             ticket: *ticket,

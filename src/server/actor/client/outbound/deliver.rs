@@ -223,7 +223,7 @@ impl Client {
             .iter()
             .filter(|delayed| delayed.qos == QoS::AtMostOnce);
         let (count, bytes) = qos0.fold((0, 0), |(count, bytes), delayed| {
-            (count + 1, bytes + delayed.message.size_bytes())
+            (count + 1, bytes + delayed.message.memory_bytes())
         });
         count >= DELAYED_QOS0_MAX || bytes >= self.local.node().settings.queue.qos0_bytes_max
     }

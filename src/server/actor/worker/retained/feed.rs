@@ -402,7 +402,7 @@ impl RetainedFeed {
             self.ready
                 .iter()
                 .chain(&self.stored)
-                .map(|delivery| delivery.message.size_bytes())
+                .map(|delivery| delivery.message.memory_bytes())
         };
         let scan = self.scans.front().filter(|_| {
             self.storing == 0 && self.ready.len() + self.stored.len() <= REFILL_MESSAGES
@@ -480,7 +480,7 @@ impl RetainedFeed {
     fn add(&mut self, wanted: &Wanted, message: &Arc<Message>, page: &mut Page) {
         let delivery = wanted.delivery(message);
         page.messages += 1;
-        page.bytes += message.size_bytes();
+        page.bytes += message.memory_bytes();
         if wanted.is_queued(&delivery) {
             let message = Arc::clone(message);
             let qos = delivery.qos;

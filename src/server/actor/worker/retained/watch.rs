@@ -73,9 +73,9 @@ impl Watches {
         while (seen.messages.len() >= MESSAGES_MAX || seen.bytes >= BYTES_MAX)
             && let Some(oldest) = seen.messages.pop_front()
         {
-            seen.bytes -= oldest.size_bytes();
+            seen.bytes -= oldest.memory_bytes();
         }
-        seen.bytes += message.size_bytes();
+        seen.bytes += message.memory_bytes();
         seen.messages.push_back(Arc::clone(message));
     }
 }

@@ -111,7 +111,7 @@ impl Client {
             .queue_max_bytes
             .min(resources.memory_queue_max_bytes);
         let weight = fraction(1, node.settings.queue.max_queue_size.into())
-            .max(fraction(message.size_bytes() as u64, bytes_max));
+            .max(fraction(message.memory_bytes() as u64, bytes_max));
         let matches = self.local.matches(self.connection.connection, message);
         node.limits.windows.count(&matches, weight.max(1));
     }
