@@ -61,6 +61,8 @@ pub struct SimClient {
     accepted: usize,
     /// The number of probe topics that it has published to.
     probes: usize,
+    /// The number of files that it has uploaded.
+    files: usize,
 }
 
 pub struct Connection {
@@ -128,6 +130,7 @@ impl SimClient {
             quiet: false,
             accepted: 0,
             probes: 0,
+            files: 0,
         }
     }
 
@@ -294,6 +297,7 @@ impl SimClient {
     }
 
     fn over(&mut self) {
+        self.subscribed &= self.profile.role != Role::Fetcher;
         if !self.profile.persistent {
             self.subscribed = false;
             self.incoming.clear();
@@ -478,7 +482,7 @@ impl SimClient {
         connection.leave_ms = match self.profile.role {
             Role::Visitor => Some(now_ms + 3_000),
             Role::Sleeper => Some(now_ms + rng.random_range(100..=1_000)),
-            Role::Device | Role::Guest => {
+            Role::Device | Role::Guest | Role::Fetcher => {
                 Some(now_ms + rng.random_range(self.profile.period_ms.clone()))
             }
             Role::Steady
@@ -486,7 +490,8 @@ impl SimClient {
             | Role::Collector
             | Role::Prober
             | Role::Racer
-            | Role::Responder => None,
+            | Role::Responder
+            | Role::Uploader => None,
         };
     }
 
@@ -506,7 +511,9 @@ impl SimClient {
                 },
                 1..=30,
             ),
-            Role::Sleeper | Role::Guest => (Ending::Disconnect, self.profile.period_ms.clone()),
+            Role::Sleeper | Role::Guest | Role::Fetcher => {
+                (Ending::Disconnect, self.profile.period_ms.clone())
+            }
             _ => {
                 oracle.visited(self.index, node, now_ms);
                 (Ending::Disconnect, 100..=2_000)
@@ -731,6 +738,9 @@ impl SimClient {
         if now_ms < self.next_message_ms {
             return;
         }
+        if self.profile.role == Role::Uploader {
+            return self.upload(now_ms, rng, oracle);
+        }
         let Some(topic) = self.profile.topics.choose(rng) else {
             return;
         };
@@ -762,6 +772,31 @@ impl SimClient {
         }
         message.is_deletion = self.profile.deletes && rng.random_ratio(1, 5);
         self.publish(message, now_ms, oracle);
+    }
+
+    fn upload(&mut self, now_ms: u64, rng: &mut StdRng, oracle: &mut Oracle) {
+        let last = self.profile.topics.len() - 1;
+        let topic = self.profile.topics[self.files.min(last)].clone();
+        let file = Published {
+            padding_bytes: payload::file_padding_bytes(rng),
+            is_deletion: self.files > last && self.profile.deletes && rng.random_ratio(1, 5),
+            ..self.message(topic, QoS::AtLeastOnce)
+        };
+        if self.files >= last {
+            self.next_message_ms = now_ms + pause_ms(&self.profile, rng);
+        }
+        self.files += 1;
+        self.publish(file, now_ms, oracle);
+    }
+
+    /// Replaces the large messages that it may have retained with small ones.
+    pub fn replace_large_values(&mut self, now_ms: u64, oracle: &mut Oracle) {
+        let profile = &self.profile;
+        if profile.role == Role::Uploader || (profile.retain && profile.large_one_in.is_some()) {
+            for topic in profile.topics.clone() {
+                self.publish(self.message(topic, QoS::AtLeastOnce), now_ms, oracle);
+            }
+        }
     }
 
     /// Sends or queues a new message, and returns its number.

@@ -1,10 +1,11 @@
-//! The losses that the guarantees name for a disk near its reserve.
+//! What is lost and what waits at the disk reserve.
 
 use crate::cluster::Protocol;
 use crate::mqtt::QoS::{AtLeastOnce, AtMostOnce};
 
 use super::Options;
-use super::plan::{Feature, Plan};
+use super::oracle::Ending;
+use super::plan::{Feature, Plan, Schedule};
 use super::test_kit::*;
 use super::world::World;
 
@@ -41,4 +42,35 @@ fn at_the_reserve_reports_of_a_clean_session_and_retained_qos_0_messages_are_not
     ] {
         assert!(world.oracle.coverage.count(what) > 0, "no {what}");
     }
+}
+
+#[test]
+fn pages_of_large_retained_messages_wait_for_disk_space() {
+    let mut plan = Plan::fixed(&[Feature::Firmware], &[], 0).at_limits(&[Feature::LowSpace], 0);
+    // With the few clients of a drawn plan.
+    plan.schedule = Schedule::Random;
+    let mut world = World::with_plan(1, plan, &Options::default());
+    let [uploader, fetcher] = ["uploader", "fetcher"].map(|id| client(&world, id));
+    world.clients.iter_mut().for_each(|it| it.quiet = true);
+    world.start_nodes();
+    world.start_clients(1);
+    run_for(&mut world, 1_000);
+    world.clients[uploader].quiet = false;
+    run_for(&mut world, 2_000);
+    world.clients[uploader].quiet = true;
+    run_for(&mut world, 3_000);
+    world.take_space(1, 0);
+    // Less than the files take.
+    world.nodes[1].disk.fill_until(256 * 1024);
+    run_for(&mut world, 1_000);
+    let fetched = |world: &World| {
+        let what = "large retained messages fetched by persistent sessions";
+        world.oracle.coverage.count(what)
+    };
+    world.clients[fetcher].leave(Ending::Disconnect, world.now_ms, &mut world.oracle);
+    run_for(&mut world, 3_000);
+    assert_eq!(fetched(&world), 0);
+    assert!(world.clients[fetcher].is_online());
+    world.free_space();
+    run_until(&mut world, |world| fetched(world) == 3);
 }

@@ -32,6 +32,15 @@ pub fn large_padding_bytes(rng: &mut StdRng) -> usize {
     }
 }
 
+/// Draws the padding length of a file. Half of them travel in parts.
+pub fn file_padding_bytes(rng: &mut StdRng) -> usize {
+    if rng.random() {
+        rng.random_range(1_100_000..=PADDING_BYTES_MAX)
+    } else {
+        rng.random_range(100_000..600_000)
+    }
+}
+
 pub fn padding(message: usize, bytes: usize) -> &'static [u8] {
     &BLOCKS[message % STARTS * BLOCK_BYTES..][..bytes]
 }

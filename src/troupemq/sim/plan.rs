@@ -50,10 +50,12 @@ pub enum Feature {
     Gateways,
     /// Other files fill a volume for a few seconds.
     LowSpace,
+    /// Slow persistent sessions fetch large retained messages.
+    Firmware,
 }
 
 impl Feature {
-    pub const ALL: [Self; 18] = [
+    pub const ALL: [Self; 19] = [
         Self::Probes,
         Self::Devices,
         Self::Retained,
@@ -72,6 +74,7 @@ impl Feature {
         Self::Segments,
         Self::Restore,
         Self::Zones,
+        Self::Firmware,
     ];
 
     /// These are drawn only together with short queues.

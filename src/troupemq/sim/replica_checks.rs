@@ -13,8 +13,9 @@ use super::{payload, restore};
 /// Idle replicas must be equal, and hold no commands, at some point within this time. They still
 /// balance leadership and store clock skews.
 const EQUAL_MS_MAX: u64 = 2_000;
-/// Idle nodes must have deleted all payloads within this time.
-const FREED_MS_MAX: u64 = 10_000;
+/// Idle nodes must have deleted all payloads within this time. A shard keeps its copy of a retained
+/// one for a minute.
+const FREED_MS_MAX: u64 = 70_000;
 /// Maximum range of log indexes that an idle shard's outbox may span.
 const OUTBOX_REST_MAX: u64 = 20_000;
 /// A node reports its applied index just after it changes its state. So replicas count as different
@@ -199,9 +200,13 @@ impl World {
                 self.oracle.fail(what);
             }
         }
+        for client in &mut self.clients {
+            client.replace_large_values(self.now_ms, &mut self.oracle);
+        }
         let stores_padding = |node: &SimNode| node.disk.has_record(payload::contains_padding);
+        // The search reads all records, so it does not run at each step.
         self.until("stored payloads to be deleted", FREED_MS_MAX, |world| {
-            !world.nodes.iter().any(stores_padding)
+            world.now_ms.is_multiple_of(500) && !world.nodes.iter().any(stores_padding)
         });
     }
 

@@ -72,6 +72,8 @@ pub enum Scenario {
     Gateways,
     /// Nodes of the previous release crash in turn, and return upgraded.
     Upgrade,
+    /// Slow persistent sessions fetch large retained messages from small disks.
+    Firmware,
 }
 
 impl Scenario {
@@ -217,6 +219,10 @@ impl Scenario {
                 plan
             }
             Self::Gateways => fixed(&[], &[Transfer], 20_000).at_limits(&[Gateways], 0),
+            Self::Firmware => Plan {
+                volume_bytes: Some(96 * MIB),
+                ..fixed(&[Firmware, Deletions], &[Transfer, PowerLoss], 4_000)
+            },
             Self::Upgrade => {
                 let mut plan = fixed(&[Presence], &[CrashOfNext], 3_000);
                 plan.is_upgrade = true;

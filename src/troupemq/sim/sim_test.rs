@@ -382,6 +382,18 @@ fn large_payloads_arrive_intact_and_are_deleted_afterwards() {
 }
 
 #[test]
+fn sessions_fetch_large_retained_messages_without_filling_the_disks() {
+    let coverage = passes(Scenario::Firmware, 1);
+    let fetched = coverage.count("large retained messages fetched by persistent sessions");
+    // A copy for each fetch would take at least three times as much.
+    let bytes = coverage.count("bytes between nodes");
+    assert!(
+        fetched > 48 && bytes < fetched * 300_000,
+        "{fetched} {bytes}"
+    );
+}
+
+#[test]
 fn messages_over_a_byte_limit_are_reported_as_dropped() {
     covers(
         Scenario::SmallBudgets,

@@ -33,6 +33,10 @@ pub enum Role {
     Racer,
     /// Answers some of the racers' messages at once, with a retained message on the same topic.
     Responder,
+    /// Retains a large message on each of its topics, and then keeps replacing the last one.
+    Uploader,
+    /// Is often offline, and subscribes again on each connection.
+    Fetcher,
 }
 
 /// A client's role and behaviour.
@@ -291,6 +295,12 @@ pub fn profiles(plan: &Plan, nodes: usize, rng: &mut StdRng) -> Vec<Profile> {
         all[0].filters.push((reports, AtLeastOnce));
         all.extend(gateways(plan));
     }
+    if plan.has(Feature::Firmware) {
+        if plan.is_drawn() {
+            all[0].filters.push(("$dropped/f/#".into(), AtLeastOnce));
+        }
+        all.extend(firmware(plan));
+    }
     for profile in &mut all {
         profile.deletes = profile.retain && plan.has(Feature::Deletions);
     }
@@ -502,6 +512,42 @@ fn keeper(plan: &Plan, number: usize) -> Profile {
         abandon_one_in: Some(25),
         ..persistent(&format!("keeper-{number}"), &[])
     }
+}
+
+/// The publisher of files, and the devices that fetch them. The late ones leave before they have
+/// all, so a later connection continues.
+fn firmware(plan: &Plan) -> Vec<Profile> {
+    let uploader = Profile {
+        role: Role::Uploader,
+        topics: (0..3).map(|number| format!("f/{number}")).collect(),
+        rate: 0.15,
+        window: 1,
+        retain: true,
+        ..persistent("uploader", &[])
+    };
+    // In their own scenario, they stay away with their first pages until the faults have ended.
+    let (late_count, away_ms) = if plan.is_drawn() {
+        (3, 4_000..=12_000)
+    } else {
+        (48, 3_600_000..=3_600_000)
+    };
+    let device = |id: String, role, qos| Profile {
+        role,
+        period_ms: if role == Role::Fetcher {
+            4_000..=12_000
+        } else {
+            away_ms.clone()
+        },
+        receive_maximum: Some(1),
+        ack_delay_ms: 3_000,
+        ..persistent(&id, &[("f/#", qos)])
+    };
+    let late = (0..late_count).map(|number| {
+        let qos = [AtLeastOnce, ExactlyOnce][number % 2];
+        device(format!("late-fetcher-{number}"), Role::Sleeper, qos)
+    });
+    let fetcher = device("fetcher".to_owned(), Role::Fetcher, AtLeastOnce);
+    late.chain([fetcher, uploader]).collect()
 }
 
 /// Each group has one member that stays, and two that keep taking keys from it.

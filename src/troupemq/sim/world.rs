@@ -268,10 +268,6 @@ impl World {
         }
         for client in &mut self.clients {
             client.quiet = true;
-            // No large payload may stay retained, because the disks must end without any.
-            if client.profile.retain && client.profile.large_one_in.is_some() {
-                client.publish_now(QoS::AtLeastOnce, None, self.now_ms, &mut self.oracle);
-            }
             client.next_connect_ms = client.next_connect_ms.min(self.now_ms);
             if let Some(connection) = &mut client.connection {
                 connection.leave_ms = None;

@@ -13,7 +13,12 @@ const NODE: usize = 1;
 const OTHER_NODE: usize = 2;
 
 fn oracle() -> Oracle {
-    let plan = Plan::fixed(&[Feature::Devices, Feature::CleanSubscribers], &[], 0);
+    let features = [
+        Feature::Devices,
+        Feature::CleanSubscribers,
+        Feature::Firmware,
+    ];
+    let plan = Plan::fixed(&features, &[], 0);
     let profiles = workload::profiles(&plan, 3, &mut SeedableRng::seed_from_u64(1));
     Oracle::new(Trace::new(false), Rc::new(plan), profiles, 3)
 }
@@ -22,7 +27,7 @@ fn client(oracle: &Oracle, id: &str) -> usize {
     oracle.profiles.iter().position(|it| it.id == id).unwrap()
 }
 
-/// Messages on `v/` are retained.
+/// Messages on `v/` and `f/` are retained.
 fn publish(oracle: &mut Oracle, topic: &str, qos: QoS, now_ms: u64) -> usize {
     let message = oracle.message_created(Published {
         publisher: client(oracle, "racer-1"),
@@ -30,7 +35,7 @@ fn publish(oracle: &mut Oracle, topic: &str, qos: QoS, now_ms: u64) -> usize {
         topic: topic.to_owned(),
         qos,
         expiry_s: None,
-        retain: topic.starts_with(RACE_PREFIX),
+        retain: topic.starts_with(['v', 'f']),
         is_deletion: false,
         padding_bytes: 0,
         birth_of: None,
@@ -187,6 +192,24 @@ fn a_value_differs_from_the_retained_one_only_if_it_had_qos_0_and_no_room() {
         oracle.retained_at_rest(&[retained("v/0", payload::encode(stored, 0))]);
         let has_passed = passes(oracle, "is left with");
         assert_eq!(has_passed, expected, "{qos:?} {space:?} {reported:?}");
+    }
+}
+
+#[test]
+fn a_session_that_leaves_after_its_suback_must_still_get_the_retained_message() {
+    for (received, expected) in [(None, false), (Some(0), false), (Some(1), true)] {
+        let mut oracle = oracle();
+        publish(&mut oracle, "f/0", AtLeastOnce, 500);
+        publish(&mut oracle, "f/0", AtLeastOnce, 1_000);
+        let client = client(&oracle, "fetcher");
+        oracle.subscribing(client, NODE, 2_000);
+        oracle.subscribed(client, 2_010);
+        oracle.ended(client, None, Ending::Disconnect, 2_020);
+        if let Some(message) = received {
+            deliver(&mut oracle, client, message, 3_000);
+        }
+        oracle.at_rest(&[], 4_000);
+        assert_eq!(passes(oracle, "never got"), expected, "{received:?}");
     }
 }
 

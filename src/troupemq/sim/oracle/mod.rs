@@ -408,12 +408,16 @@ impl Oracle {
     }
 
     pub fn subscribing(&mut self, client: usize, node: usize, now_ms: u64) {
-        self.retained.subscribing(client, node, now_ms);
+        self.retained
+            .subscribing((client, &self.profiles[client]), node, now_ms);
         self.availability.subscribing(client);
     }
 
     pub fn subscribed(&mut self, client: usize, now_ms: u64) {
         self.last_values.subscribed(client);
+        if self.profiles[client].persistent {
+            self.retained.subscribed(client);
+        }
         self.lifecycles.subscribed(&self.profiles[client]);
         if self.accounts.has(client) {
             self.accounts
@@ -685,6 +689,11 @@ impl Oracle {
         );
         self.coverage.hit("messages reported as dropped");
         self.deliveries.dropped(message, receiver);
+        if let Some(client) = self.profiles.iter().position(|it| it.id == receiver)
+            && self.plan.may_fill_queues()
+        {
+            self.retained.settled(&self.messages, client, message);
+        }
         let is_for_room = grace::is_for_room(reason);
         let is_at_limit = is_for_room || reason == DropReason::ClientMessageQueueFull.text();
         if !is_at_limit || !self.plan.may_fill_queues() {
@@ -775,6 +784,11 @@ impl Oracle {
             return Ok(());
         }
         if published.retain {
+            let is_fetched = publish.retain && self.profiles[client].persistent;
+            self.coverage.add(
+                "large retained messages fetched by persistent sessions",
+                u64::from(is_fetched && published.padding_bytes > 0),
+            );
             self.answers.delivered(&self.messages, message, client);
             return self.retained.delivered(
                 &self.messages,
@@ -874,6 +888,7 @@ impl Oracle {
                     })
             })
             .and_then(|()| self.lone_subscriber_at_rest())
+            .and_then(|()| self.retained.at_rest(&self.messages, &self.profiles))
             .and_then(|()| self.wills.at_rest(&self.profiles))
             .and_then(|()| self.lifecycles.at_rest(&self.profiles, online))
             .and_then(|()| self.presences.at_rest(&self.profiles, online))

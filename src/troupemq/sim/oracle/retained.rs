@@ -1,9 +1,11 @@
 //! Checks that a new subscriber's retained messages are at least as new as those acknowledged
-//! before it subscribed. So a deleted message never returns.
+//! before it subscribed. So a deleted message never returns. A persistent session gets them also if
+//! its connection ends first.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::Published;
+use super::{Published, matches};
+use crate::sim::workload::Profile;
 
 /// How long a node may delay retained messages after its links recover.
 const DELAY_MS_MAX: u64 = 15_000;
@@ -13,12 +15,18 @@ pub(super) struct Retained {
     acked: BTreeMap<String, usize>,
     visits: Vec<Option<Visit>>,
     cut_off_ms: Vec<Option<u64>>,
+    /// The persistent sessions that have sent a SUBSCRIBE.
+    subscribers: BTreeSet<usize>,
+    /// Per persistent session and topic, the oldest acceptable message that it has yet to get.
+    owed: BTreeMap<(usize, String), usize>,
 }
 
 /// One subscription: per topic, the oldest acceptable message and the newest one received.
 struct Visit {
     /// Whether the messages may be late, because the node had a cut link.
     excused: bool,
+    /// The session's queue may still have the messages for an earlier SUBSCRIBE.
+    is_repeated: bool,
     expected: BTreeMap<String, usize>,
     given: BTreeMap<String, usize>,
 }
@@ -29,6 +37,8 @@ impl Retained {
             acked: BTreeMap::new(),
             visits: (0..clients).map(|_| None).collect(),
             cut_off_ms: vec![None; nodes],
+            subscribers: BTreeSet::new(),
+            owed: BTreeMap::new(),
         }
     }
 
@@ -53,13 +63,41 @@ impl Retained {
         self.visits[client].is_some()
     }
 
-    pub(super) fn subscribing(&mut self, client: usize, node: usize, now_ms: u64) {
+    pub(super) fn subscribing(
+        &mut self,
+        (client, profile): (usize, &Profile),
+        node: usize,
+        now_ms: u64,
+    ) {
+        let mut expected = self.acked.clone();
+        expected.retain(|topic, _| profile.filters.iter().any(|it| matches(&it.0, topic)));
         let excused = self.is_cut_off(node, now_ms);
         self.visits[client] = Some(Visit {
             excused,
-            expected: self.acked.clone(),
+            is_repeated: profile.persistent && !self.subscribers.insert(client),
+            expected,
             given: BTreeMap::new(),
         });
+    }
+
+    /// Records the SUBACK of a persistent session.
+    pub(super) fn subscribed(&mut self, client: usize) {
+        let Some(visit) = &self.visits[client] else {
+            return;
+        };
+        for (topic, expected) in &visit.expected {
+            if visit.given.get(topic).is_none_or(|given| given < expected) {
+                self.owed.insert((client, topic.clone()), *expected);
+            }
+        }
+    }
+
+    /// Records that a session has received a message, or that its loss was reported.
+    pub(super) fn settled(&mut self, messages: &[Published], client: usize, message: usize) {
+        let key = (client, messages[message].topic.clone());
+        if self.owed.get(&key).is_some_and(|owed| *owed <= message) {
+            self.owed.remove(&key);
+        }
     }
 
     pub(super) fn left(&mut self, client: usize) {
@@ -75,6 +113,7 @@ impl Retained {
         retain: bool,
         now_ms: u64,
     ) -> Result<(), String> {
+        self.settled(messages, client, message);
         let cut_off = self.is_cut_off(node, now_ms);
         let Some(visit) = &mut self.visits[client] else {
             return Ok(());
@@ -84,7 +123,7 @@ impl Retained {
         let given = visit.given.entry(topic.clone()).or_default();
         *given = (*given).max(message);
         match visit.expected.get(topic) {
-            Some(expected) if retain && message < *expected => Err(format!(
+            Some(expected) if retain && !visit.is_repeated && message < *expected => Err(format!(
                 "m{message} is retained on {topic} though m{expected} was acknowledged before"
             )),
             _ => Ok(()),
@@ -106,9 +145,8 @@ impl Retained {
             return Ok(());
         };
         for (topic, expected) in &visit.expected {
-            let deletes = |later: &Published| later.is_deletion && later.topic == *topic;
             if visit.given.get(topic).is_none_or(|given| given < expected)
-                && !messages[*expected..].iter().any(deletes)
+                && !may_be_deleted(messages, *expected)
             {
                 return Err(format!(
                     "nothing is retained on {topic} though m{expected} was acknowledged before"
@@ -117,4 +155,24 @@ impl Retained {
         }
         Ok(())
     }
+
+    pub(super) fn at_rest(
+        &self,
+        messages: &[Published],
+        profiles: &[Profile],
+    ) -> Result<(), String> {
+        let missing = (self.owed.iter()).find(|(_, owed)| !may_be_deleted(messages, **owed));
+        missing.map_or(Ok(()), |((client, topic), message)| {
+            let id = &profiles[*client].id;
+            Err(format!(
+                "{id} never got the retained message of {topic}, though m{message} was acknowledged before it subscribed"
+            ))
+        })
+    }
+}
+
+/// Whether the message, or a later one of its topic, is a deletion.
+fn may_be_deleted(messages: &[Published], message: usize) -> bool {
+    let deletes = |later: &Published| later.is_deletion && later.topic == messages[message].topic;
+    messages[message..].iter().any(deletes)
 }
