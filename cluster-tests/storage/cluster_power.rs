@@ -9,10 +9,10 @@ use std::process::Command;
 
 use rustix::process::Signal;
 use tokio::task::JoinHandle;
-use troupemq_mqtt::QoS;
+use troupemq_mqtt::{QoS, ReasonCode};
 
 use super::disk::cluster_failures::{MIB, Mount, TOOL, leave_out};
-use crate::harness::client::{Client, Options, publish};
+use crate::harness::client::{Client, ConnectError, Options, publish};
 use crate::harness::node::Node;
 use crate::harness::permit::Weight;
 use crate::harness::trio::Trio;
@@ -145,10 +145,19 @@ async fn enough(told: &mut [tokio::sync::watch::Receiver<usize>]) {
     }
 }
 
+/// Tries again after Server unavailable (0x88), because a node that is ready can pause to catch up.
+async fn connect(address: std::net::SocketAddr, options: &Options) -> Client {
+    let attempt = async || match Client::try_connect(address, options).await {
+        Err(ConnectError::Refused(it)) if it.reason_code == ReasonCode::ServerUnavailable => None,
+        result => Some(result.unwrap()),
+    };
+    wait::until_async("the node accepts a client", SOON, attempt).await
+}
+
 /// Asserts that all acknowledged messages arrive in order. Each topic may have one more,
 /// unacknowledged message.
 async fn holds(address: std::net::SocketAddr, acknowledged: [(QoS, usize); 2]) {
-    let mut client = Client::connect(address, &holder()).await;
+    let mut client = connect(address, &holder()).await;
     assert!(client.session_present());
     let mut counts = [0, 0];
     while let Ok(message) = client.try_message(std::time::Duration::from_secs(3)).await {
@@ -185,7 +194,7 @@ async fn agree(addresses: &[std::net::SocketAddr], acknowledged: [(QoS, usize); 
         let topic = format!("held/{}", qos as u8);
         let mut found = Vec::new();
         for address in addresses {
-            let mut client = Client::connect(*address, &Options::v5("looks")).await;
+            let mut client = connect(*address, &Options::v5("looks")).await;
             client.subscribe(&topic, QoS::AtLeastOnce).await;
             found.push(client.text().await.parse::<usize>().unwrap());
             client.disconnect().await;
