@@ -184,13 +184,15 @@ mod enabled_in_queues {
         IN_ROUTING.get() == Some(fault)
     }
 
-    /// Exempts the stored queues of these clients from `max-queue-size` on this thread. The
-    /// simulator learns of dropped messages through a client, which must not lose the reports.
+    /// Exempts the stored queues of these clients from `max-queue-size` and from low memory on this
+    /// thread. The simulator learns of dropped messages through a client, which must not lose the
+    /// reports.
     pub fn exempt_from_queue_limit(clients: &'static [&'static str]) {
         UNLIMITED.set(clients);
     }
 
-    pub(crate) fn queue_limit(client: &str, configured: u32) -> u32 {
+    /// The limit of a client's stored queue.
+    pub fn queue_limit(client: &str, configured: u32) -> u32 {
         if UNLIMITED.get().contains(&client) {
             1_000_000
         } else {
@@ -216,11 +218,13 @@ pub use enabled_in_queues::{
 };
 
 #[cfg(feature = "sim")]
-pub(crate) use enabled_in_queues::queue_limit;
+#[doc(hidden)]
+pub use enabled_in_queues::queue_limit;
 
 /// Always the configured limit in a build without the simulator.
 #[cfg(not(feature = "sim"))]
-pub(crate) const fn queue_limit(_: &str, configured: u32) -> u32 {
+#[doc(hidden)]
+pub const fn queue_limit(_: &str, configured: u32) -> u32 {
     configured
 }
 

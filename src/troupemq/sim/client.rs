@@ -375,6 +375,9 @@ impl SimClient {
                         format_args!("{} is refused: {:?}", self.profile.id, connack.reason_code),
                     );
                     oracle.coverage.hit("connections refused");
+                    if connack.reason_code == ReasonCode::QuotaExceeded {
+                        oracle.session_refused(self.index, self.accepted == 0, now_ms);
+                    }
                     connection.pipe.borrow_mut().close();
                     oracle.ended(self.index, None, Ending::ByNode, now_ms);
                     self.connection = None;

@@ -4,13 +4,8 @@ use troupemq_core::fault_injection::{QueueFault, inject_queue_fault};
 
 use super::Options;
 use super::plan::{Feature, MIB, Plan};
+use super::test_kit::pass;
 use super::world::World;
-
-/// Unlike `test_kit::run_for`, this returns at the oracle's first failure.
-fn pass(world: &mut World, ms: u64) {
-    let end_ms = world.now_ms + ms;
-    world.until("the time to pass", 2 * ms, |world| world.now_ms >= end_ms);
-}
 
 /// The queues pass their limits after about 5 s. Space gets low once during their grace periods of
 /// 15 s, and once afterwards.

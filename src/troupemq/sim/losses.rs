@@ -11,8 +11,8 @@ use crate::signal::{Receiver, Signal};
 pub enum Loss {
     /// The message was dropped or has expired for the client with this id.
     Undelivered(usize, String),
-    /// The message was not retained for lack of disk space or memory.
-    Unretained(usize),
+    /// The message or Will with this label was not retained for lack of disk space or memory.
+    Unretained(String),
 }
 
 #[derive(Default)]
@@ -37,11 +37,13 @@ fn loss_of(signal: &Signal) -> Option<Loss> {
         Signal::Expired(it) => (&it.message, &it.receiver, None),
         Signal::Lifecycle(_) | Signal::Dead(_) => return None,
     };
-    let message = payload::message_of(&message.payload)?;
     match receiver {
-        Receiver::Client(client) => Some(Loss::Undelivered(message, client.to_string())),
+        Receiver::Client(client) => {
+            let message = payload::message_of(&message.payload)?;
+            Some(Loss::Undelivered(message, client.to_string()))
+        }
         Receiver::Consumer(name) if name == Receiver::RETAINED && shortage.is_some() => {
-            Some(Loss::Unretained(message))
+            Some(Loss::Unretained(payload::split(&message.payload).0))
         }
         _ => None,
     }

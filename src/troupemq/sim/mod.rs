@@ -17,6 +17,7 @@ mod disk;
 mod external;
 mod faults;
 mod losses;
+mod memory;
 mod network;
 mod node;
 mod oracle;
@@ -154,6 +155,8 @@ mod cluster_events_test;
 mod counts;
 #[cfg(test)]
 mod grace_test;
+#[cfg(test)]
+mod low_memory_test;
 #[cfg(test)]
 mod low_space_test;
 #[cfg(test)]

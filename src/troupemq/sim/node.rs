@@ -17,6 +17,7 @@ use crate::actor::control::cluster_events::NodeHooks;
 use crate::actor::control::drain::{self, Selection};
 use crate::actor::mailbox::messages::HubItem;
 use crate::actor::mailbox::transport::{Accepted, ListenerName};
+use crate::actor::memory::monitor;
 use crate::actor::publish::outbox_consumer::OutboxConsumer;
 use crate::actor::worker::hub::{Hub, Local};
 use crate::addon::AddonSettings;
@@ -37,6 +38,7 @@ use super::channels::ChannelClients;
 use super::disk::Disk;
 use super::external::External;
 use super::losses::Losses;
+use super::memory::Memory;
 use super::network::{self, Network};
 use super::pipe::{NodeEnd, Pipe};
 use super::plan::{Feature, Plan};
@@ -61,6 +63,8 @@ pub struct SimNode {
     /// Whether it tells the cluster its zone.
     pub names_zone: bool,
     pub disk: Arc<Disk>,
+    /// `None` if its memory is never short. It then runs no memory monitor.
+    pub memory: Option<Arc<Memory>>,
     process: Option<Process>,
     /// How fast its clocks run ahead, in parts per million.
     pub drift_ppm: i64,
@@ -145,6 +149,7 @@ impl SimNode {
             },
             names_zone: plan.has(Feature::Zones),
             disk: Disk::new(SHARDS + 1, plan.volume_bytes, plan.has(Feature::Segments)),
+            memory: plan.has(Feature::LowMemory).then(Arc::default),
             process: None,
             drift_ppm: 0,
             drift_carry: 0,
@@ -231,6 +236,7 @@ impl SimNode {
         let disk = Arc::clone(&self.disk);
         let external = self.external.clone();
         let index = self.index;
+        let memory = self.memory.clone();
         let channel_clients = self.channel_clients.clone();
         let zone = self.names_zone.then(|| format!("zone-{}", self.zone()));
         let started = system.block_on(async move {
@@ -242,6 +248,11 @@ impl SimNode {
                 .await
                 .map_err(|error| Exit::of(&storage, Some(error)).expect("a failure"))
                 .map(|parts| {
+                    if let Some(memory) = memory {
+                        tokio::spawn(monitor::start_with(Arc::clone(&parts.2), move |stored| {
+                            Some(memory.measure(index, stored))
+                        }));
+                    }
                     external.iter().for_each(|external| {
                         external.connect(&InternalClient::new(Arc::clone(&parts.2)))
                     });
@@ -425,6 +436,17 @@ impl SimNode {
                 .as_ref()
                 .is_some_and(|task| task.is_finished())
         })
+    }
+
+    /// Whether its memory admits a socket, as a listener asks. `None` without a memory monitor.
+    pub fn admit_socket(&self) -> Option<bool> {
+        let process = self.memory.as_ref().and(self.process.as_ref())?;
+        Some(process.node.memory_room().admit_socket())
+    }
+
+    pub fn has_memory_to_be_ready(&self) -> Option<bool> {
+        let node = &self.process.as_ref()?.node;
+        Some(node.memory_room().unready_since_ms().is_none())
     }
 
     /// Accepts a client connection on the listener without a mount point.

@@ -50,6 +50,8 @@ pub enum Feature {
     Gateways,
     /// Other files fill a volume for a few seconds.
     LowSpace,
+    /// The cluster is at or above its memory mark, or one node is short of memory, for some seconds.
+    LowMemory,
     /// Slow persistent sessions fetch large retained messages.
     Firmware,
 }
@@ -78,11 +80,12 @@ impl Feature {
     ];
 
     /// These are drawn only together with short queues.
-    const AT_LIMITS: [Self; 4] = [
+    const AT_LIMITS: [Self; 5] = [
         Self::AbandonedSessions,
         Self::LaggingSubscribers,
         Self::Gateways,
         Self::LowSpace,
+        Self::LowMemory,
     ];
 }
 

@@ -74,6 +74,9 @@ pub enum Scenario {
     Upgrade,
     /// Slow persistent sessions fetch large retained messages from small disks.
     Firmware,
+    /// The cluster reaches its memory mark or passes it, or one node is short of memory. The seed
+    /// draws the strategy.
+    LowMemory,
 }
 
 impl Scenario {
@@ -223,6 +226,13 @@ impl Scenario {
                 volume_bytes: Some(96 * MIB),
                 ..fixed(&[Firmware, Deletions], &[Transfer, PowerLoss], 4_000)
             },
+            Self::LowMemory => {
+                let mut plan = fixed(&[Devices, Retained, Visitors], &[Transfer, Crash], 20_000)
+                    .at_limits(&[AbandonedSessions, LowMemory], 10);
+                plan.queues.messages_max = 200;
+                plan.queues.strategy = one_of(rng, STRATEGIES);
+                plan
+            }
             Self::Upgrade => {
                 let mut plan = fixed(&[Presence], &[CrashOfNext], 3_000);
                 plan.is_upgrade = true;

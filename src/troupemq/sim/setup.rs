@@ -4,11 +4,10 @@ use crate::actor::context::resources::Resources;
 use crate::config::settings::SharedSubscriptionSettings;
 use crate::config::{self, Config, ResourceSettings, Schema, Settings};
 
+use super::memory;
 use super::plan::{Feature, MIB, Plan, QueueLimits};
 use super::workload::{BY_PUBLISHER, BY_TOPIC, tenant_prefix};
 
-/// The memory of a simulated machine. A run must not depend on that of the real one.
-const MEMORY_BYTES: u64 = 1024 * MIB;
 /// The listener on which the user name chooses a tenant.
 pub const TENANT_LISTENER: &str = "tenants";
 
@@ -51,7 +50,7 @@ impl Setup {
         Self {
             settings,
             config,
-            resources: Resources::for_memory_limit(&limits, MEMORY_BYTES),
+            resources: Resources::for_memory_limit(&limits, memory::LIMIT_BYTES),
             has_presence: plan.has(Feature::Presence),
         }
     }

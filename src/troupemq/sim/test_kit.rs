@@ -84,6 +84,12 @@ pub(super) fn run_for(world: &mut World, ms: u64) {
     run_until(world, |world| world.now_ms >= end_ms);
 }
 
+/// Unlike `run_for`, this returns at the oracle's first failure.
+pub(super) fn pass(world: &mut World, ms: u64) {
+    let end_ms = world.now_ms + ms;
+    world.until("the time to pass", 2 * ms, |world| world.now_ms >= end_ms);
+}
+
 pub(super) fn terms(world: &World, node: usize) -> Vec<u64> {
     world.nodes[node]
         .groups()

@@ -15,7 +15,7 @@ use troupemq_core::fault_injection::{self, InjectedFault};
 use super::channels::ChannelClients;
 use super::client::SimClient;
 use super::external::External;
-use super::faults::{Faults, LowSpace};
+use super::faults::{Faults, LowMemory, LowSpace};
 use super::network::Network;
 use super::node::{Exit, GROUPS, SHARDS, SimNode, VOTERS_MAX};
 use super::oracle::Oracle;
@@ -49,6 +49,7 @@ pub struct World {
     pub oracle: Oracle,
     pub faults: Faults,
     pub low_space: LowSpace,
+    pub low_memory: LowMemory,
     /// Per shard, the number of comparisons in a row at which its replicas differed.
     pub mismatches: [u32; SHARDS as usize],
     setup: Setup,
@@ -132,6 +133,7 @@ impl World {
             oracle: Oracle::new(trace, Rc::clone(&plan), profiles, options.nodes),
             faults: Faults::default(),
             low_space: LowSpace::new(seed),
+            low_memory: LowMemory::new(seed),
             mismatches: Default::default(),
             setup: Setup::new(&plan),
             plan,
@@ -252,6 +254,7 @@ impl World {
             .record(self.now_ms, format_args!("everything heals"));
         self.net.heal();
         self.free_space();
+        self.free_memory();
         self.faults.healing.clear();
         self.faults.power_cuts.clear();
         self.faults.clock_returns.clear();
@@ -507,6 +510,12 @@ impl World {
             if self.nodes[node].is_paused(self.now_ms) {
                 continue;
             }
+            if let Some(is_admitted) = self.nodes[node].admit_socket() {
+                self.oracle.check_admission(node, is_admitted, self.now_ms);
+                if !is_admitted {
+                    continue;
+                }
+            }
             let port = u16::try_from(client.index).unwrap_or(0);
             let pipe = match client.profile.tenant {
                 Some(_) => self.nodes[node].accept_on(TENANT_LISTENER, &net, port),
@@ -542,6 +551,9 @@ impl World {
         }
         if self.plan.may_fill_queues() {
             self.sample_queues();
+        }
+        if self.plan.has(Feature::LowMemory) {
+            self.sample_memory();
         }
         for client in &self.clients {
             if let (Some(node), Some(request)) = (client.node(), client.oldest_request()) {
@@ -588,6 +600,20 @@ impl World {
             self.oracle
                 .coverage
                 .add("shard seconds without a leader", leaderless.count() as u64);
+        }
+    }
+
+    fn sample_memory(&mut self) {
+        for node in &self.nodes {
+            if let Some(is_ready) = node.has_memory_to_be_ready() {
+                self.oracle
+                    .check_admission(node.index, is_ready, self.now_ms);
+            }
+        }
+        if self.is_healthy() {
+            for client in self.clients.iter().filter(|it| it.is_online()) {
+                self.oracle.client_served(client.index, self.now_ms);
+            }
         }
     }
 

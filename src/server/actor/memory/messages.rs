@@ -12,6 +12,7 @@ use super::state::{MemoryStatus, Need};
 use crate::actor::context::ServerContext;
 use crate::actor::mailbox::clock;
 use crate::cluster::Cluster;
+use crate::fault_injection::queue_limit;
 use crate::mqtt::{GroupId, Message};
 use crate::replica::footprint::{ENTRY_BYTES, retained_bytes};
 use crate::replica::{State, Target, consumer};
@@ -46,6 +47,10 @@ enum Entry {
 impl Owner<'_> {
     /// With `is_ample`, the length of a connected receiver's queue does not matter.
     fn entry(self, node: &ServerContext, cluster: &Cluster, is_ample: bool) -> Entry {
+        // The simulator's watchers have no limit.
+        if matches!(self, Self::Session(client) if queue_limit(client, 0) > 0) {
+            return Entry::NoGrowth;
+        }
         let after_ms = match node.resources().grace_period_s {
             0 => u64::from(ABANDONED_AFTER_S) * 1000,
             seconds => u64::from(seconds) * 1000,

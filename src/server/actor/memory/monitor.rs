@@ -38,10 +38,10 @@ pub fn start(node: Arc<ServerContext>) -> impl Future<Output = ()> + Send {
     start_with(node, |_| memory_use())
 }
 
-/// Like `start`. The simulator's `measure` derives the use of memory from the stored state.
+/// Like `start`. The simulator's `measure` replaces the measurement, and can add to the count.
 pub fn start_with(
     node: Arc<ServerContext>,
-    measure: impl Fn(&Footprint) -> Option<MemoryUse> + Send + 'static,
+    measure: impl Fn(&mut Footprint) -> Option<MemoryUse> + Send + 'static,
 ) -> impl Future<Output = ()> + Send {
     let receiver = Arc::downgrade(&node);
     node.serve_calls(SERVICE, move |from, body| {
@@ -66,14 +66,14 @@ pub fn start_with(
     }
 }
 
-impl<M: Fn(&Footprint) -> Option<MemoryUse>> Monitor<M> {
+impl<M: Fn(&mut Footprint) -> Option<MemoryUse>> Monitor<M> {
     fn sample(&mut self) {
         let node = &self.node;
         let Some(cluster) = node.cluster() else {
             return;
         };
-        let stored = self.stored(cluster);
-        let Some(measured) = (self.measure)(&stored) else {
+        let mut stored = self.stored(cluster);
+        let Some(measured) = (self.measure)(&mut stored) else {
             return;
         };
         let now = clock::now();

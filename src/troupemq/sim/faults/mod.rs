@@ -3,6 +3,7 @@
 mod damage;
 mod degradation;
 mod kind;
+mod low_memory;
 mod low_space;
 
 use rand::Rng;
@@ -17,6 +18,7 @@ use super::world::World;
 
 pub use degradation::Traffic;
 pub use kind::Fault;
+pub use low_memory::LowMemory;
 pub use low_space::LowSpace;
 
 /// Maximum wall-clock offset. It must be too small to make sessions expire.
@@ -56,6 +58,7 @@ impl World {
         self.return_clocks_due();
         self.transfer_due();
         self.low_space_due();
+        self.low_memory_due();
         self.advance_membership();
         let plan = std::rc::Rc::clone(&self.plan);
         let pause_ms = plan.pause_ms;

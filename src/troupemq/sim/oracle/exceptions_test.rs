@@ -185,7 +185,7 @@ fn a_value_differs_from_the_retained_one_only_if_it_had_qos_0_and_no_room() {
             oracle.space_taken(spare_bytes, since_ms);
         }
         if let Some(message) = reported {
-            oracle.lost_at_node(NODE, Loss::Unretained(message), 2_005);
+            oracle.lost_at_node(NODE, Loss::Unretained(format!("m{message}")), 2_005);
         }
         let client = client(&oracle, "values");
         deliver(&mut oracle, client, last, 2_010);

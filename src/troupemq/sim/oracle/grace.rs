@@ -150,7 +150,7 @@ impl Graces {
                 "{name} has grown from {messages_max} to {messages} messages after its grace period"
             ));
         }
-        let needed_ms = room.at_reserve_ms.map(|at_ms| at_ms.max(end_ms));
+        let needed_ms = room.at_reserve_ms().map(|at_ms| at_ms.max(end_ms));
         if !view.is_connected
             && messages > limit
             && needed_ms.is_some_and(|at_ms| now_ms >= at_ms + REACTION_MS)
@@ -185,7 +185,12 @@ impl Graces {
                 })
         };
         let sent_ms = published.first_sent_ms;
-        if is_for_room && !room.may_be_short(sent_ms, now_ms) {
+        let may_lack_room = if reason == Shortage::Disk.text() {
+            room.may_lack_space(sent_ms, now_ms)
+        } else {
+            room.may_be_short(sent_ms, now_ms)
+        };
+        if is_for_room && !may_lack_room {
             return Err(format!(
                 "was dropped for {name} with {reason}, but there was room"
             ));

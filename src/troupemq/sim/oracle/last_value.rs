@@ -18,8 +18,8 @@ pub(super) struct LastValues {
     /// When each node last loaded a state without applying its entries, at a start or from a
     /// snapshot.
     loaded_ms: BTreeMap<usize, u64>,
-    /// The QoS 0 messages that were not retained for lack of room.
-    unretained: BTreeSet<usize>,
+    /// The labels of the QoS 0 messages and Wills that were not retained for lack of room.
+    unretained: BTreeSet<String>,
 }
 
 #[derive(Default)]
@@ -66,8 +66,8 @@ impl LastValues {
     }
 
     /// Such a message is newer than the stored one, so no correction replaces it.
-    pub(super) fn not_retained(&mut self, message: usize) {
-        self.unretained.insert(message);
+    pub(super) fn not_retained(&mut self, label: String) {
+        self.unretained.insert(label);
     }
 
     pub(super) fn left(&mut self, client: usize) {
@@ -100,7 +100,7 @@ impl LastValues {
                 };
                 coverage.hit(if last.label == *label {
                     "last values compared"
-                } else if last.message.is_some_and(|it| self.unretained.contains(&it)) {
+                } else if self.unretained.contains(&last.label) {
                     "last values that had no room to be retained"
                 } else if label.is_empty() && seen.may_miss_deletion(last, messages) {
                     "last values whose deletion their node skipped"

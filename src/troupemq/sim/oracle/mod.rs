@@ -2,8 +2,8 @@
 //!
 //! Each invariant has its own file: `delivery` (at least once, exactly once, order), `accounts`,
 //! `expired`, `lifetime`, `retained`, `last_value`, `will`, `availability`, `lifecycle`, `presence`,
-//! `cluster_events`, `key_order`, `tenants`, `responsiveness`, `grace` and `backpressure`. Checks
-//! that need an idle system, such as that no acknowledged message is missing, are in the `at_rest`
+//! `cluster_events`, `key_order`, `tenants`, `responsiveness`, `grace`, `backpressure` and
+//! `low_memory`. Checks that need an idle system, such as that no acknowledged message is missing, are in the `at_rest`
 //! functions.
 
 mod accounts;
@@ -18,6 +18,7 @@ mod key_order;
 mod last_value;
 mod lifecycle;
 mod lifetime;
+mod low_memory;
 mod presence;
 mod responsiveness;
 mod retained;
@@ -34,6 +35,7 @@ use crate::mqtt::packet::Publish;
 use crate::mqtt::{Message, QoS, ReasonCode};
 use crate::signal::DropReason;
 use crate::signal::removal::RemovalReason;
+use crate::signal::shortage::Shortage;
 
 use super::coverage::Coverage;
 use super::losses::Loss;
@@ -56,6 +58,7 @@ use key_order::KeyOrders;
 use last_value::LastValues;
 use lifecycle::Lifecycles;
 use lifetime::Lifetimes;
+use low_memory::LowMemory;
 use presence::Presences;
 pub use responsiveness::Request;
 use responsiveness::Responsiveness;
@@ -127,6 +130,7 @@ pub struct Oracle {
     lifecycles: Lifecycles,
     presences: Presences,
     room: Room,
+    low_memory: LowMemory,
     unreported: Unreported,
     graces: Graces,
     backpressure: Backpressure,
@@ -161,6 +165,7 @@ impl Oracle {
             lifecycles: Lifecycles::new(&profiles),
             presences: Presences::default(),
             room: Room::default(),
+            low_memory: LowMemory::default(),
             unreported: Unreported::new(nodes),
             backpressure: Backpressure::default(),
             responsiveness: None,
@@ -215,6 +220,9 @@ impl Oracle {
     pub fn acknowledged(&mut self, message: usize, code: ReasonCode, now_ms: u64) {
         if code.is_error() {
             self.coverage.hit("messages refused");
+            if code == ReasonCode::QuotaExceeded {
+                self.check_refused_message(message, now_ms);
+            }
             // A full queue that rejects a message does not keep it from the other subscribers.
             let may_be_partial =
                 self.plan.may_fill_queues() && self.plan.queues.strategy == "reject";
@@ -229,6 +237,7 @@ impl Oracle {
         }
         self.coverage.hit("messages acknowledged");
         self.messages[message].acked_ms.get_or_insert(now_ms);
+        self.check_new_topic(message);
         if code == ReasonCode::NoMatchingSubscribers
             && let Some(subscriber) = self
                 .deliveries
@@ -271,12 +280,14 @@ impl Oracle {
                 receiver,
                 &self.room,
             ),
-            Loss::Unretained(message) => {
-                let published = &self.messages[message];
-                if published.qos == QoS::AtMostOnce
-                    && self.room.may_refuse(published.first_sent_ms, now_ms)
-                {
-                    self.last_values.not_retained(message);
+            Loss::Unretained(label) => {
+                // A Will needs no disk space.
+                let published = payload::message_of(label.as_bytes()).map(|it| &self.messages[it]);
+                let sent_ms = published.map_or(now_ms, |it| it.first_sent_ms);
+                let lacks_room = self.room.pressures(sent_ms, now_ms).next().is_some()
+                    || (published.is_some() && self.room.may_refuse(sent_ms, now_ms));
+                if lacks_room && published.is_none_or(|it| it.qos == QoS::AtMostOnce) {
+                    self.last_values.not_retained(label);
                 }
             }
         }
@@ -303,6 +314,7 @@ impl Oracle {
         self.accounts
             .connecting(client, &self.profiles[client], now_ms);
         self.lifecycles.connect_sent(client);
+        self.session_requested(client, now_ms);
     }
 
     pub fn connected(
@@ -340,6 +352,8 @@ impl Oracle {
         }
         if present {
             self.last_values.resumed(client, node);
+        } else {
+            self.check_new_session(client);
         }
         self.lifecycles.connected(client);
         self.wills.connected(will);
@@ -481,11 +495,11 @@ impl Oracle {
 
     /// Records that other files leave only `spare_bytes` of a volume above its reserve.
     pub fn space_taken(&mut self, spare_bytes: u64, now_ms: u64) {
-        self.room.taken(spare_bytes, now_ms);
+        self.room.space_taken(spare_bytes, now_ms);
     }
 
     pub fn space_freed(&mut self, now_ms: u64) {
-        self.room.freed(now_ms);
+        self.room.space_freed(now_ms);
     }
 
     /// The client ids and shared subscriptions for `queues_sampled`.
@@ -506,10 +520,11 @@ impl Oracle {
                 Ok(false) => {}
                 Err(what) => self.fail(what),
             }
-            if view.messages > limit as usize && self.room.at_reserve_ms.is_some() {
+            if view.messages > limit as usize && self.room.at_reserve_ms().is_some() {
                 self.coverage
                     .hit("samples of queues beyond their limits at the disk reserve");
             }
+            self.check_abandoned(name, *view, now_ms);
             if name == LONE_SUBSCRIBER {
                 self.backpressure.sample(*view, limit, &self.room, now_ms);
                 let is_checked = self.backpressure.is_steady();
@@ -706,6 +721,9 @@ impl Oracle {
         }
         self.coverage
             .add("messages dropped for lack of room", is_for_room.into());
+        if reason == Shortage::Memory.text() {
+            return self.check_memory_drop(message, receiver, now_ms);
+        }
         // The checks of the grace period know no limit in bytes.
         if !self.plan.queues.has_small_budgets {
             let conditions = (&self.room, &self.lifetimes);

@@ -1,0 +1,111 @@
+//! The rules for low memory, and the proof that the oracle checks each in both directions.
+
+use super::Options;
+use super::memory::Pressure::{self, AboveMark, AtMark, OnNode};
+use super::plan::{Feature, Plan};
+use super::test_kit::{client, pass};
+use super::world::World;
+
+/// A cluster in which one session has been abandoned for longer than its grace period, and has a
+/// short queue.
+fn aged(features: &[Feature], strategy: &'static str) -> World {
+    let limits = [Feature::AbandonedSessions, Feature::LowMemory];
+    let mut plan = Plan::fixed(features, &[], 0).at_limits(&limits, 4);
+    plan.queues.messages_max = 200;
+    plan.queues.strategy = strategy;
+    plan.sleep_ms = 500..=1_000;
+    let mut world = World::with_plan(1, plan, &Options::default());
+    world.start_nodes();
+    world.start_clients(1_000);
+    let newcomer = client(&world, "late-abandoned-1");
+    world.clients[newcomer].next_connect_ms = u64::MAX;
+    pass(&mut world, 9_000);
+    world
+}
+
+/// A new persistent session tries to connect after the nodes have sampled their memory.
+fn run(world: &mut World) {
+    let newcomer = client(world, "late-abandoned-1");
+    world.clients[newcomer].next_connect_ms = world.now_ms + 2_500;
+    pass(world, 4_000);
+}
+
+#[test]
+fn a_cluster_that_is_short_of_memory_refuses_only_growth_and_drops_only_for_abandoned_queues() {
+    let mut world = aged(&[Feature::Devices, Feature::Retained], "discard");
+    for (pressure, sign) in [
+        (AtMark, "retained messages refused for memory"),
+        (AboveMark, "messages dropped for abandoned queues"),
+        (OnNode(1), "signs of a node without memory"),
+    ] {
+        let signs = [sign, "sessions refused for memory", "messages acknowledged"];
+        let before = signs.map(|what| world.oracle.coverage.count(what));
+        world.take_memory(pressure);
+        run(&mut world);
+        world.free_memory();
+        assert_eq!(world.oracle.failure, None, "{pressure:?}");
+        for (what, before) in signs.into_iter().zip(before) {
+            assert!(
+                world.oracle.coverage.count(what) > before,
+                "{pressure:?}: no {what}"
+            );
+        }
+    }
+    world.recover_and_check();
+    assert_eq!(world.oracle.failure, None);
+}
+
+#[test]
+fn with_reject_an_abandoned_queue_without_room_refuses_messages() {
+    let mut world = aged(&[], "reject");
+    assert_eq!(world.oracle.coverage.count("messages refused"), 0);
+    world.take_memory(AboveMark);
+    run(&mut world);
+    world.recover_and_check();
+    assert_eq!(world.oracle.failure, None);
+    for what in [
+        "messages refused",
+        "samples of abandoned queues without room",
+    ] {
+        assert!(world.oracle.coverage.count(what) > 0, "no {what}");
+    }
+}
+
+/// The nodes have another shortage than the oracle expects, and so act like a faulty broker.
+#[test]
+fn the_oracle_finds_a_refusal_or_drop_that_is_missing_or_has_no_cause() {
+    let devices = &[Feature::Devices][..];
+    let cases: [(&[Feature], _, Option<Pressure>, &str); 8] = [
+        (&[], None, Some(AtMark), "got a new session"),
+        (devices, None, Some(AtMark), "got a new retained topic"),
+        (&[], Some(AtMark), None, "late-abandoned-1 was refused, but"),
+        (
+            devices,
+            Some(AtMark),
+            None,
+            "was refused, but there was room",
+        ),
+        (&[], Some(AboveMark), Some(AtMark), "but there was memory"),
+        (&[], Some(AtMark), Some(AboveMark), "has grown from"),
+        (&[], Some(AtMark), Some(OnNode(1)), "node 1 takes clients"),
+        (
+            &[],
+            Some(OnNode(2)),
+            Some(OnNode(1)),
+            "node 2 takes no clients",
+        ),
+    ];
+    for (features, actual, assumed, expected) in cases {
+        let mut world = aged(features, "discard");
+        world.set_pressure(actual);
+        if let Some(pressure) = assumed {
+            world.oracle.memory_taken(pressure, world.now_ms);
+        }
+        run(&mut world);
+        let failure = world.oracle.failure.take();
+        assert!(
+            failure.as_ref().is_some_and(|it| it.contains(expected)),
+            "{actual:?} {assumed:?}: {failure:?}"
+        );
+    }
+}

@@ -1,0 +1,238 @@
+//! Checks what a cluster refuses and drops while memory is short, and that it does nothing else.
+//!
+//! - At the mark, or while one node is short, new persistent sessions and retained topics are refused.
+//! - Known devices, clean sessions and messages go on. A node that is short refuses its own new
+//!   clients and is not ready.
+//! - Above the mark, a queue drops new messages once it has been offline for its grace period.
+
+use std::collections::BTreeMap;
+
+use super::{Oracle, Published, QueueView};
+use crate::sim::memory::Pressure;
+use crate::sim::plan::Feature;
+use crate::sim::workload::{Profile, STATUS_PREFIX, WATCHERS};
+
+/// Without a grace period, a queue counts as abandoned after this long.
+const ABANDONED_AFTER_MS: u64 = 300_000;
+
+#[derive(Default)]
+pub(super) struct LowMemory {
+    /// When each client sent its last CONNECT.
+    connect_ms: BTreeMap<usize, u64>,
+    /// By client id or full shared subscription.
+    queues: BTreeMap<String, Queue>,
+}
+
+#[derive(Default)]
+struct Queue {
+    /// The last time at which it certainly had a subscriber.
+    served_ms: u64,
+    /// The earlier periods in which it may have had none.
+    absences_ms: Vec<(u64, u64)>,
+    /// The last time at which its shard may have had it as connected.
+    connected_ms: u64,
+    /// Its length when it was certainly abandoned and had no room.
+    final_messages: Option<usize>,
+}
+
+fn queue_name(profile: &Profile) -> &str {
+    let shared = profile
+        .filters
+        .first()
+        .filter(|it| it.0.starts_with("$share/"));
+    shared.map_or(&profile.id, |(filter, _)| filter)
+}
+
+impl Oracle {
+    /// Records that memory is short from now on.
+    pub fn memory_taken(&mut self, pressure: Pressure, now_ms: u64) {
+        self.room.memory_taken(pressure, now_ms);
+    }
+
+    pub fn memory_freed(&mut self, now_ms: u64) {
+        self.room.memory_freed(now_ms);
+    }
+
+    pub(super) fn session_requested(&mut self, client: usize, now_ms: u64) {
+        self.low_memory.connect_ms.insert(client, now_ms);
+    }
+
+    fn connect_ms(&self, client: usize) -> u64 {
+        self.low_memory
+            .connect_ms
+            .get(&client)
+            .copied()
+            .unwrap_or(0)
+    }
+
+    pub(super) fn check_new_session(&mut self, client: usize) {
+        if self.profiles[client].persistent
+            && let Some(pressure) = self.room.known_pressure(self.connect_ms(client))
+        {
+            let id = self.name(client);
+            self.fail(format!("{id} got a new session in spite of {pressure:?}"));
+        }
+    }
+
+    /// Checks a CONNACK with Quota exceeded. `is_new` means that the client may have no stored
+    /// session.
+    pub fn session_refused(&mut self, client: usize, is_new: bool, now_ms: u64) {
+        let (profile, sent_ms) = (&self.profiles[client], self.connect_ms(client));
+        let is_stored = profile
+            .ending_queue
+            .is_some_and(|it| it.session_expiry_s > 0);
+        let grows = is_stored || (profile.persistent && is_new);
+        let has_cause = self.room.may_need_short_node(sent_ms, now_ms)
+            || (grows && self.room.pressures(sent_ms, now_ms).next().is_some());
+        if has_cause {
+            self.coverage.hit("sessions refused for memory");
+        } else if self.plan.has(Feature::LowMemory) {
+            self.fail(format!("{} was refused, but there was room", profile.id));
+        }
+    }
+
+    /// Checks whether a node has taken a new socket, and whether it is ready as far as its memory goes.
+    pub fn check_admission(&mut self, node: usize, is_admitting: bool, now_ms: u64) {
+        let own = Pressure::OnNode(node);
+        if is_admitting && self.room.known_pressure(now_ms) == Some(own) {
+            self.fail(format!("node {node} takes clients without memory"));
+        } else if !is_admitting && !self.room.pressures(now_ms, now_ms).any(|it| it == own) {
+            self.fail(format!("node {node} takes no clients, but has memory"));
+        }
+        self.coverage
+            .add("signs of a node without memory", u64::from(!is_admitting));
+    }
+
+    /// Checks a retained message that was acknowledged.
+    pub(super) fn check_new_topic(&mut self, message: usize) {
+        let published = &self.messages[message];
+        // A Will may have created a status topic.
+        if !published.retain || published.is_deletion || published.topic.contains(STATUS_PREFIX) {
+            return;
+        }
+        let values = self
+            .messages
+            .iter()
+            .filter(|it| it.topic == published.topic && it.sends > 0);
+        let first_ms = values.map(|it| it.first_sent_ms).min();
+        if let Some(pressure) = first_ms.and_then(|at_ms| self.room.known_pressure(at_ms)) {
+            self.fail(format!(
+                "m{message} got a new retained topic in spite of {pressure:?}"
+            ));
+        }
+    }
+
+    /// Checks a message that was refused with Quota exceeded.
+    pub(super) fn check_refused_message(&mut self, message: usize, now_ms: u64) {
+        let published = &self.messages[message];
+        let sent_ms = published.first_sent_ms;
+        if !self.plan.has(Feature::LowMemory)
+            || self.plan.queues.strategy == "reject"
+            || self.room.may_refuse(sent_ms, now_ms)
+        {
+            return;
+        }
+        if self.room.pressures(sent_ms, now_ms).next().is_some() && self.may_grow(published) {
+            self.coverage.hit("retained messages refused for memory");
+        } else {
+            self.fail(format!("m{message} was refused, but there was room"));
+        }
+    }
+
+    /// Whether a retained message may be its topic's first, or much larger than the last.
+    fn may_grow(&self, published: &Published) -> bool {
+        let mut values = self
+            .messages
+            .iter()
+            .filter(|it| it.topic == published.topic);
+        let is_earlier = |it: &Published| {
+            it.acked_ms
+                .is_some_and(|at_ms| at_ms < published.first_sent_ms)
+        };
+        published.retain
+            && (published.padding_bytes > 0
+                || values.clone().any(|it| it.is_deletion)
+                || !values.any(is_earlier))
+    }
+
+    fn abandoned_after_ms(&self) -> u64 {
+        match self.plan.queues.grace_period_s {
+            0 => ABANDONED_AFTER_MS,
+            seconds => u64::from(seconds) * 1_000,
+        }
+    }
+
+    /// Records that a client is connected to a healthy cluster.
+    pub fn client_served(&mut self, client: usize, now_ms: u64) {
+        let name = queue_name(&self.profiles[client]);
+        let queue = self.low_memory.queues.entry(name.to_owned()).or_default();
+        let from_ms = std::mem::replace(&mut queue.served_ms, now_ms);
+        if now_ms > from_ms + 1_000 {
+            queue.absences_ms.push((from_ms, now_ms));
+        }
+    }
+
+    /// Checks a report with the reason Memory Full.
+    pub(super) fn check_memory_drop(
+        &mut self,
+        message: usize,
+        name: &str,
+        now_ms: u64,
+    ) -> Result<(), String> {
+        let sent_ms = self.messages[message].first_sent_ms;
+        if self.room.may_need_short_node(sent_ms, now_ms) {
+            return Ok(());
+        }
+        if !(self.room.pressures(sent_ms, now_ms)).any(|it| it == Pressure::AboveMark) {
+            return Err(format!(
+                "m{message} was dropped for {name}, but there was memory"
+            ));
+        }
+        let after_ms = self.abandoned_after_ms();
+        let is_long = |(from_ms, to_ms): (u64, u64)| {
+            let error_ms = self.lifetimes.error_ms(from_ms, after_ms);
+            to_ms >= sent_ms && to_ms + error_ms >= from_ms + after_ms
+        };
+        let may_be_abandoned = self.low_memory.queues.get(name).is_none_or(|queue| {
+            let earlier = queue.absences_ms.iter().copied();
+            earlier.chain([(queue.served_ms, now_ms)]).any(is_long)
+        });
+        if !may_be_abandoned {
+            return Err(format!(
+                "m{message} was dropped for {name}, which was not abandoned"
+            ));
+        }
+        self.coverage.hit("messages dropped for abandoned queues");
+        Ok(())
+    }
+
+    /// Checks that an abandoned session's queue does not grow without room.
+    pub(super) fn check_abandoned(&mut self, name: &str, view: QueueView, now_ms: u64) {
+        let after_ms = self.abandoned_after_ms();
+        let Some(queue) = self.low_memory.queues.get_mut(name) else {
+            return;
+        };
+        if view.is_connected {
+            queue.connected_ms = now_ms;
+        }
+        let since_ms = queue.connected_ms.max(self.room.unhealthy_ms);
+        // The table of presence takes the place of a queue.
+        if now_ms < since_ms + after_ms + self.lifetimes.error_ms(since_ms, after_ms)
+            || self.room.known_pressure(now_ms) != Some(Pressure::AboveMark)
+            || name.starts_with("presence")
+            || WATCHERS.contains(&name)
+        {
+            queue.final_messages = None;
+            return;
+        }
+        let before = *queue.final_messages.get_or_insert(view.messages);
+        let messages = view.messages;
+        if messages > before {
+            self.fail(format!(
+                "the abandoned {name} has grown from {before} to {messages} messages"
+            ));
+        }
+        self.coverage
+            .hit("samples of abandoned queues without room");
+    }
+}
