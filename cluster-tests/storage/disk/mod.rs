@@ -14,6 +14,7 @@ mod lost_tail;
 mod refill;
 mod repair;
 mod reserve;
+mod retained_files;
 mod segments;
 mod volume;
 mod writes;

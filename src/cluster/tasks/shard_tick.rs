@@ -146,7 +146,7 @@ fn expire(
     });
 }
 
-/// The next batch of what is due, and of the excess whose room is needed.
+/// The next batch of what is due, of the excess whose room is needed, and of unused retained copies.
 fn next_removals(
     node: &ClusterState,
     shard: &Shard,
@@ -155,6 +155,9 @@ fn next_removals(
 ) -> Vec<Command> {
     let mut commands = Vec::from_iter(due(node, shard, outage, is_first_of_tick));
     commands.extend(excess::drop_commands(node, shard, outage));
+    let now_ms = shard.clock.measured_ms().unwrap_or(0);
+    let max = EXPIRE_LIMIT as usize;
+    commands.extend(shard.state.read().forget_unused_copies(now_ms, max));
     commands
 }
 

@@ -62,7 +62,7 @@ pub use message::marked_without_content;
 pub use payloads::StoredPayload;
 pub use queues::{Fetch, Found, IN_FLIGHT_MAX, QueueRead, StoredLimits};
 #[doc(hidden)]
-pub use records::{NewRecord, PayloadSpan, QueueOwner};
+pub use records::{NewRecord, PayloadDigest, PayloadSpan, QueueOwner};
 pub use records::{ReadError, StoredRecords, Unwritten, is_queue_entry};
 #[doc(hidden)]
 pub use sessions::CutOff;

@@ -1,6 +1,7 @@
 //! Applies a Raft entry: advances the shard's time, skips resent commands and dispatches the rest.
 
 mod channel;
+mod copies;
 mod expiry;
 mod identity;
 mod outbox;
@@ -381,6 +382,11 @@ impl State {
                 seq,
                 refusal,
             } => self.drop_refused(scope, (client, *connection), group.as_ref(), *seq, refusal),
+            Extension::ClaimCopy(digest) => return self.claim_copy(scope, *digest),
+            Extension::QueueCopies { page, digests } => {
+                return self.queue_copies(scope, page, digests);
+            }
+            Extension::ForgetCopies(digests) => self.forget_copies(digests),
         }
         Outcome::Done
     }

@@ -214,6 +214,7 @@ impl<'a> Exporter<'a> {
             | RecordKey::GroupEpoch(_)
             | RecordKey::FirstGroupSeq
             | RecordKey::Claim(_)
+            | RecordKey::RetainedCopy(_)
             | RecordKey::Group(_)
             | RecordKey::Declared(_)
             | RecordKey::MemberWait

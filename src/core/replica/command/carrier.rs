@@ -14,21 +14,26 @@
 //! | `Extension` | `Append` without a name | The body is the command, and the metadata is `x`. |
 //! | Only the session's owner may connect | `ConnectCommand` | The last user property is `\0owner`. |
 //! | The node is stopping or lagging | `Disconnect` | It has a reason code, although the initiator is `Unspecified`. |
+//! | The payload of a retained copy, which an `Extension` cannot upload | `QueueRetained` of `ConnectionRef::OPERATOR` | The only message has the payload, and its Correlation Data is the digest. |
 //!
 //! Do not add a row. A new command is a variant of `Extension`, and a new fact is a
 //! `CommandOption`. Only the options of queued messages have their own encoding (`routing_options`).
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use bytestring::ByteString;
 
 use super::{Command, ConnectCommand, Extension};
-use crate::mqtt::UserProperties;
+use crate::mqtt::{Message, SubscriptionIds, UserProperties};
 use crate::replica::access::AccessCommand;
 use crate::replica::channel::{
     AcceptCommand, ChannelCommand, ChannelKey, Content, DurableCommand, Retention,
 };
-use crate::replica::records::{decode, encode};
+use crate::replica::ids::ConnectionRef;
+use crate::replica::message::without_content;
+use crate::replica::records::{PayloadDigest, decode, encode};
+use crate::replica::retained::cursor::{RetainedEntry, RetainedPage};
 use crate::replica::sessions::{Checkpoint, ConsumerAction, ConsumerCommand, Declaration};
 use crate::replica::since;
 use crate::signal::Initiator;
@@ -388,6 +393,40 @@ fn append_without_name(content: Content) -> ChannelCommand {
         content: Arc::new(content),
         retention: Retention::default(),
         channels_max: 0,
+    }
+}
+
+impl RetainedPage {
+    /// The page that stores the payload of a retained message as the shard's copy (see
+    /// `retained::copies`). Outcome: `Done`.
+    #[doc(hidden)]
+    pub fn for_copy(retained: &Message, digest: PayloadDigest) -> Self {
+        let message = Arc::new(Message {
+            payload: retained.payload.clone(),
+            correlation_data: Some(Bytes::copy_from_slice(&digest.0)),
+            ..without_content(retained)
+        });
+        Self {
+            client: ByteString::new(),
+            connection: ConnectionRef::OPERATOR,
+            entries: vec![RetainedEntry {
+                message,
+                qos: retained.qos,
+                subscription_ids: SubscriptionIds::new(),
+            }],
+            cursors: Vec::new(),
+        }
+    }
+
+    pub(crate) fn carries_copy(&self) -> bool {
+        self.connection == ConnectionRef::OPERATOR
+    }
+
+    /// The arguments of `for_copy`. `None` if they are malformed.
+    pub(crate) fn copy_to_store(&self) -> Option<(PayloadDigest, &Message)> {
+        let message = &*self.entries.first()?.message;
+        let digest = PayloadDigest::decode(message.correlation_data.as_ref()?)?;
+        (!message.payload.is_empty()).then_some((digest, message))
     }
 }
 

@@ -9,8 +9,9 @@ use super::{Command, Identity};
 use crate::mqtt::{GroupId, Message};
 use crate::replica::ids::{ConnectionRef, Incarnation, NodeId};
 use crate::replica::queues::Held;
-use crate::replica::records::{Position, QueueOwner};
+use crate::replica::records::{PayloadDigest, Position, QueueOwner};
 use crate::replica::retained::UnconfirmedValue;
+use crate::replica::retained::cursor::RetainedPage;
 use crate::replica::since;
 use crate::signal::namespace::Annotation;
 use crate::signal::refused_delivery::Refusal;
@@ -148,6 +149,17 @@ pub enum Extension {
         seq: u64,
         refusal: Refusal,
     },
+    /// Makes the submitter the node that uploads a retained payload (see `retained::copies`).
+    /// Outcome: `Stale` if the shard has the copy, or another claim is in effect.
+    ClaimCopy(PayloadDigest),
+    /// Like `Command::QueueRetained`, with the digest of each entry whose message lacks its payload.
+    /// Outcome: `Stale`, without any effect, unless the shard has all these copies.
+    QueueCopies {
+        page: Box<RetainedPage>,
+        digests: Vec<Option<PayloadDigest>>,
+    },
+    /// Deletes copies and claims. Queue entries keep their payloads.
+    ForgetCopies(Vec<PayloadDigest>),
 }
 
 /// A fact that a released command has no field for. A new option is a new variant at the end.
@@ -190,6 +202,9 @@ impl Extension {
             Self::SetShortage(_) => since::GRACE_PERIODS,
             Self::EndLost { .. } => since::STEPWISE_ENDS,
             Self::DropRefused { .. } => since::REFUSED_DELIVERIES,
+            Self::ClaimCopy(_) | Self::QueueCopies { .. } | Self::ForgetCopies(_) => {
+                since::RETAINED_REFERENCES
+            }
         }
     }
 }

@@ -285,6 +285,7 @@ impl Command {
     pub fn since(&self) -> u16 {
         match self {
             Self::Whole { command, .. } => command.since(),
+            Self::QueueRetained(page) if page.carries_copy() => since::RETAINED_REFERENCES,
             Self::QueueRetained(_) => since::RETAINED_CURSORS,
             Self::Consumer(command) => command.since(),
             Self::Subscribe {

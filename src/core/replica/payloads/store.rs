@@ -4,7 +4,8 @@
 //! A payload gets here by upload (see `large_payload`) or when its records are written (see
 //! `state::sharing`). It is stored in parts, and deleted in the same batch as the last record that
 //! refers to it. A queue entry holds its reference in its `Slot`. Those of retained messages and
-//! outbox events are in a table here.
+//! outbox events are in a table here. A pinned payload stays without references (see
+//! `retained::copies`).
 //!
 //! With a disk, a written payload stays in memory only while a message holds it.
 
@@ -21,7 +22,9 @@ use super::reader::DiskReader;
 use crate::mqtt::Message;
 use crate::replica::ids::{Incarnation, NodeId};
 use crate::replica::message::{Place, place};
-use crate::replica::records::{DirtyRecords, MESSAGE, NUMBERED, PayloadId, ReadError, RecordKey};
+use crate::replica::records::{
+    DirtyRecords, MESSAGE, NUMBERED, PayloadDigest, PayloadId, ReadError, RecordKey,
+};
 
 pub(crate) const PAYLOAD_MISSING: &str = "its payload is missing or incomplete";
 
@@ -148,6 +151,10 @@ pub(crate) struct PayloadStore {
     uploading: BTreeMap<NodeId, PayloadId>,
     /// The payload that a retained message or outbox event referred to when it was last written.
     referring: HashMap<RecordKey, PayloadId, RandomState>,
+    /// The payloads of the retained copies.
+    pinned: BTreeMap<PayloadId, PayloadDigest>,
+    /// See `first_equal`.
+    restored: BTreeMap<PayloadDigest, PayloadId>,
     /// Payloads that were used, or lost a reference, since the last write.
     touched: BTreeSet<PayloadId>,
     /// Complete payloads whose bytes are owned by `by_id`.
@@ -314,12 +321,12 @@ impl PayloadStore {
         Some((payload.bytes_total as u64, payload.part(ordinal)?))
     }
 
-    /// All parts of the payloads that are being uploaded or are `live`.
+    /// All parts of the payloads that are being uploaded, pinned or `live`.
     pub(crate) fn parts(&self, live: impl Fn(&PayloadId) -> bool) -> Vec<(PayloadId, u32)> {
         let kept = self
             .by_id
             .iter()
-            .filter(|(id, _)| live(id) || self.is_uploading(**id));
+            .filter(|(id, _)| live(id) || self.is_uploading(**id) || self.pinned.contains_key(id));
         kept.flat_map(|(id, payload)| (0..payload.parts()).map(|ordinal| (*id, ordinal)))
             .collect()
     }
@@ -353,11 +360,13 @@ impl PayloadStore {
     /// Appends a part, which may complete the payload. Returns `None` if it is not the expected
     /// next part.
     fn append(&mut self, id: PayloadId, offset: usize, part: &[u8]) -> Option<()> {
-        let payload = self.by_id.get_mut(&id)?;
-        if !payload.append(offset, part) {
-            return None;
-        }
-        if let Content::Filling(bytes) = &mut payload.content
+        let is_next = self.by_id.get_mut(&id)?.append(offset, part);
+        is_next.then(|| self.complete_if_full(id))
+    }
+
+    fn complete_if_full(&mut self, id: PayloadId) {
+        if let Some(payload) = self.by_id.get_mut(&id)
+            && let Content::Filling(bytes) = &mut payload.content
             && bytes.len() == payload.bytes_total
         {
             let buffer = Buffer::new(std::mem::take(bytes).into(), None);
@@ -366,7 +375,6 @@ impl PayloadStore {
             self.whole.insert(id);
             self.set_place(id, place);
         }
-        Some(())
     }
 
     /// Removes a payload and marks its records for deletion.
@@ -400,7 +408,7 @@ impl PayloadStore {
         self.uploading.insert(id.node, id);
     }
 
-    fn upload_of(&self, node: NodeId, incarnation: Incarnation) -> Option<PayloadId> {
+    pub(crate) fn upload_of(&self, node: NodeId, incarnation: Incarnation) -> Option<PayloadId> {
         self.uploading
             .get(&node)
             .copied()
@@ -455,6 +463,45 @@ impl PayloadStore {
     }
 }
 
+/// The payloads of retained copies.
+impl PayloadStore {
+    /// Adds a payload that came inside its command.
+    pub(crate) fn add_as(&mut self, id: PayloadId, payload: &Bytes, dirty: &mut DirtyRecords) {
+        self.insert(id, payload.clone(), dirty);
+        self.set_place(id, place(payload));
+    }
+
+    pub(crate) fn pin(&mut self, id: PayloadId, digest: PayloadDigest) {
+        if let Some(payload) = self.by_id.get_mut(&id) {
+            payload.used = true;
+            self.pinned.insert(id, digest);
+            self.touch(id);
+        }
+    }
+
+    pub(crate) fn unpin(&mut self, id: PayloadId) {
+        self.pinned.remove(&id);
+        self.touch(id);
+    }
+
+    pub(crate) fn pinned_as(&self, id: PayloadId) -> Option<PayloadDigest> {
+        self.pinned.get(&id).copied()
+    }
+
+    /// Makes the next `collect` check the references of a payload.
+    pub(crate) fn touch(&mut self, id: PayloadId) {
+        self.touched.insert(id);
+    }
+
+    /// The pinned payloads that the next `collect` will find without references.
+    pub(crate) fn newly_unused(&self) -> impl Iterator<Item = PayloadDigest> {
+        self.touched
+            .iter()
+            .filter(|id| self.by_id.get(id).is_some_and(|it| it.references == 0))
+            .filter_map(|id| self.pinned_as(*id))
+    }
+}
+
 /// Payloads that are added at a write.
 impl PayloadStore {
     pub(crate) fn add(&mut self, payload: &Bytes, dirty: &mut DirtyRecords) -> PayloadId {
@@ -474,6 +521,17 @@ impl PayloadStore {
         } else {
             self.insert(id, payload.clone(), dirty)
         }
+    }
+
+    /// Returns the first payload with the bytes of `id` that was passed here since the load. Unlike
+    /// `add_by_content`, it does not write a large upload again.
+    pub(crate) fn first_equal(&mut self, id: PayloadId, payload: &Bytes) -> PayloadId {
+        if !id.is_unique() || self.is_stored(id, 0) {
+            return id;
+        }
+        self.restored.retain(|_, it| self.by_id.contains_key(it));
+        let digest = PayloadDigest::of(payload);
+        *self.restored.entry(digest).or_insert(id)
     }
 
     pub(crate) fn add_message(&mut self, encoded: Vec<u8>, dirty: &mut DirtyRecords) -> PayloadId {
@@ -612,6 +670,7 @@ impl PayloadStore {
                 .by_id
                 .get(&id)
                 .is_some_and(|payload| payload.used && payload.references == 0)
+                && !self.pinned.contains_key(&id)
             {
                 self.remove(id, dirty);
             }
@@ -642,7 +701,8 @@ impl PayloadStore {
         self.referring
             .values()
             .for_each(|id| *references.entry(*id).or_default() += 1);
-        if let Some(id) = references.keys().find(|id| !self.is_complete(**id)) {
+        let mut needed = references.keys().chain(self.pinned.keys());
+        if let Some(id) = needed.find(|id| !self.is_complete(**id)) {
             return Err(format!("{id:?} is referenced, but freed or incomplete"));
         }
         for (id, payload) in &self.by_id {
@@ -653,7 +713,8 @@ impl PayloadStore {
                     payload.references
                 ));
             }
-            if found == 0 && !self.touched.contains(id) && !self.is_uploading(*id) {
+            let is_held = self.is_uploading(*id) || self.pinned.contains_key(id);
+            if found == 0 && !self.touched.contains(id) && !is_held {
                 return Err(format!("{id:?} has no references and will not be freed"));
             }
         }
@@ -771,10 +832,9 @@ impl PayloadStore {
                 bytes.len()
             )));
         }
-        self.begin_filling(id, bytes_total, part_bytes);
-        for (at, part) in bytes.chunks(part_bytes.max(1)).enumerate() {
-            self.append(id, at * part_bytes, part);
-        }
+        // `DiskReader::parts` has reserved room for the whole payload.
+        self.begin(id, bytes_total, part_bytes, Content::Filling(bytes));
+        self.complete_if_full(id);
         Ok(())
     }
 }

@@ -31,7 +31,7 @@ pub(super) use groups::Groups;
 pub(super) use limits::{Arrival, Bounds};
 pub(super) use on_disk::{NO_MESSAGE, RESIDENT_FIRST, decode_entry, fetch_entries};
 pub(super) use queue::{ALL_ENTRIES, Pushed, RETAINED_ORIGIN_MAX};
-pub(super) use read::AHEAD_ENTRY_BYTES_MAX;
+pub(super) use read::{AHEAD_ENTRY_BYTES_MAX, fetch_unwritten};
 pub(super) use shard::{Loss, NewEntries, Queues};
 pub(super) use slot::SEQ_MAX;
 pub(super) use waits::Waits;

@@ -6,9 +6,9 @@ use std::sync::atomic::Ordering;
 use super::on_disk::fetch_entries;
 use super::queue::Queue;
 use super::slot::{QueueEntry, Slot};
-use crate::replica::message::{shift, shifted};
+use crate::replica::message::{shift, shifted, with_payload};
 use crate::replica::payloads::DiskReader;
-use crate::replica::records::{QueueOwner, ReadError};
+use crate::replica::records::{PayloadId, QueueOwner, ReadError};
 
 /// Larger entries are not read ahead, but when they are needed.
 pub(crate) const AHEAD_ENTRY_BYTES_MAX: u64 = 512;
@@ -44,6 +44,8 @@ pub struct Fetch {
     by_ms: i64,
     /// The size of the messages, for a connection's read. Otherwise it is 0.
     bytes: usize,
+    /// The first entry, if it has no record yet. Only its payload is read then.
+    unwritten: Option<Box<(QueueEntry, PayloadId)>>,
 }
 
 impl Fetch {
@@ -53,6 +55,7 @@ impl Fetch {
         Self {
             first,
             last,
+            unwritten: self.unwritten.filter(|it| it.0.seq == first),
             ..self
         }
     }
@@ -68,7 +71,10 @@ impl Fetch {
     /// Like `run`. Unless `force` is set, returns `None` instead of loading a payload while the
     /// shard's fetched payloads fill their budget.
     pub fn run_within_budget(&self, force: bool) -> Result<Option<Vec<QueueEntry>>, ReadError> {
-        let read = fetch_entries(&self.disk, &self.owner, (self.first, self.last), force)?;
+        let read = match &self.unwritten {
+            Some(reference) => Some(Vec::from_iter(fetch_unwritten(&self.disk, reference)?)),
+            None => fetch_entries(&self.disk, &self.owner, (self.first, self.last), force)?,
+        };
         Ok(read.map(|read| {
             read.into_iter()
                 .map(|entry| shifted_entry(entry, self.by_ms))
@@ -101,6 +107,8 @@ impl Fetch {
         disk: &DiskReader,
         owner: QueueOwner,
     ) -> Option<Self> {
+        let mut slots = slots.peekable();
+        let unwritten = slots.peek()?.reference().cloned().map(Box::new);
         let mut stubs = slots.take_while(|slot| slot.is_stub()).map(|slot| {
             let bytes = usize::try_from(slot.bytes()).unwrap_or(usize::MAX);
             (slot.seq(), bytes)
@@ -121,6 +129,7 @@ impl Fetch {
             last,
             by_ms,
             bytes,
+            unwritten,
         })
     }
 
@@ -154,6 +163,7 @@ impl QueueRead {
             .take_while(|found| found.entry.is_none());
         let fetch = stubs.next().and_then(|first| {
             let last = stubs.last().map_or(first.seq, |last| last.seq);
+            let slot = queue.entries.get(queue.find(first.seq)?)?;
             Some(Fetch {
                 disk: disk?.clone(),
                 owner: owner(),
@@ -161,6 +171,7 @@ impl QueueRead {
                 last,
                 by_ms,
                 bytes: 0,
+                unwritten: slot.reference().cloned().map(Box::new),
             })
         });
         Self {
@@ -180,6 +191,18 @@ impl Found {
             entry: slot.entry().map(|entry| shifted_entry(entry, by_ms)),
         }
     }
+}
+
+/// Completes the entry of `Slot::reference`. `None` if its payload was deleted meanwhile.
+pub(crate) fn fetch_unwritten(
+    disk: &DiskReader,
+    (entry, id): &(QueueEntry, PayloadId),
+) -> Result<Option<QueueEntry>, ReadError> {
+    let whole = entry.message.as_ref().zip(disk.payload(*id, true)?);
+    Ok(whole.map(|(header, payload)| QueueEntry {
+        message: Some(with_payload(header, payload)),
+        ..entry.clone()
+    }))
 }
 
 fn shifted_entry(mut entry: QueueEntry, by_ms: i64) -> QueueEntry {

@@ -87,6 +87,8 @@ enum Rest {
     Plain(Arc<Message>, bool),
     /// Any other entry whose message is in memory.
     Whole(Box<Whole>),
+    /// An unwritten entry whose message lacks this payload, which is on disk.
+    Referring(Box<(QueueEntry, PayloadId)>),
 }
 
 /// The highest sequence number, enough for a billion entries per second for 36 years. Records with
@@ -146,6 +148,24 @@ impl Slot {
             bytes: clamped(bytes),
             stored_as: StoredAs::UNWRITTEN,
             rest,
+        }
+    }
+
+    /// A new entry whose message lacks a payload of `length` bytes on disk. It counts as a stub.
+    pub(crate) fn referring(entry: QueueEntry, id: PayloadId, length: usize) -> Self {
+        Self {
+            packed: pack(&entry),
+            bytes: clamped(entry.size_bytes() + length),
+            stored_as: StoredAs::UNWRITTEN,
+            rest: Some(Box::new(Rest::Referring(Box::new((entry, id))))),
+        }
+    }
+
+    /// The arguments of `referring`, until the entry is written and evicted.
+    pub(crate) fn reference(&self) -> Option<&(QueueEntry, PayloadId)> {
+        match self.rest.as_deref()? {
+            Rest::Referring(reference) => Some(reference),
+            Rest::Expires(_) | Rest::Plain(..) | Rest::Whole(_) => None,
         }
     }
 
@@ -240,6 +260,7 @@ impl Slot {
             Rest::Expires(at_ms) => Some(*at_ms),
             Rest::Plain(message, _) => message.expires_at_ms(),
             Rest::Whole(whole) => expiry_of(&whole.entry),
+            Rest::Referring(reference) => expiry_of(&reference.0),
         }
     }
 
@@ -251,7 +272,7 @@ impl Slot {
     /// The message, where it is in memory.
     pub(crate) fn message(&self) -> Option<&Arc<Message>> {
         match self.rest.as_deref()? {
-            Rest::Expires(_) => None,
+            Rest::Expires(_) | Rest::Referring(_) => None,
             Rest::Plain(message, _) => Some(message),
             Rest::Whole(whole) => whole.entry.message.as_ref(),
         }
@@ -266,14 +287,16 @@ impl Slot {
                 message: Some(Arc::clone(message)),
                 ..self.without_message()
             }),
-            Some(Rest::Expires(_)) | None => (!self.has_message()).then(|| self.without_message()),
+            Some(Rest::Expires(_) | Rest::Referring(_)) | None => {
+                (!self.has_message()).then(|| self.without_message())
+            }
         }
     }
 
     /// Takes the message, if it is in memory.
     pub(crate) fn into_message(self) -> Option<Arc<Message>> {
         match *self.rest? {
-            Rest::Expires(_) => None,
+            Rest::Expires(_) | Rest::Referring(_) => None,
             Rest::Plain(message, _) => Some(message),
             Rest::Whole(whole) => whole.entry.message,
         }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytestring::ByteString;
 use serde::{Deserialize, Serialize};
 
-use super::payload_id::PayloadId;
+use super::payload_id::{PayloadDigest, PayloadId};
 use crate::mqtt::{GroupId, SubscriptionFilter};
 use crate::replica::ids::NodeId;
 use crate::signal::Receiver;
@@ -110,6 +110,8 @@ pub(crate) enum RecordKey {
     /// The connection whose retained messages a shard accepts for a client id; since cluster
     /// version 8.
     Claim(ByteString),
+    /// See `retained::copies`; since cluster version 11.
+    RetainedCopy(PayloadDigest),
     Outbox(Position),
     /// A Will that waits for its check. This and the next exist since cluster version 9.
     DueWill(Position),
@@ -164,6 +166,7 @@ const ENDED_AHEAD: u8 = 0x2E;
 const ASSUMED_SENT: u8 = 0x2F;
 const RETAINED: u8 = 0x30;
 const CLAIM: u8 = 0x31;
+const RETAINED_COPY: u8 = 0x32;
 const OUTBOX: u8 = 0x40;
 const DUE_WILL: u8 = 0x41;
 const CHECKS_ALL_WILLS: u8 = 0x42;
@@ -294,6 +297,7 @@ impl RecordKey {
                 &[&length(share), share.as_ref(), filter.as_ref()],
             ),
             Self::Claim(client) => joined(CLAIM, &[client.as_ref()]),
+            Self::RetainedCopy(digest) => joined(RETAINED_COPY, &[&digest.0]),
             Self::Retained(topic) => joined(RETAINED, &[topic.as_ref()]),
             Self::ChecksAllWills => vec![CHECKS_ALL_WILLS],
             Self::DueWill(Position { index, ordinal }) => {
@@ -400,6 +404,9 @@ impl RecordKey {
             HELD => Self::Held(group(rest)?),
             GROUP_EPOCH => Self::GroupEpoch(group(rest)?),
             CLAIM => Self::Claim(name(rest)?),
+            RETAINED_COPY => Self::RetainedCopy(
+                PayloadDigest::decode(rest).ok_or("the digest has the wrong size")?,
+            ),
             RETAINED => Self::Retained(name(rest)?),
             OUTBOX | DUE_WILL => {
                 let (index, ordinal) = rest.split_first_chunk().ok_or(SHORT)?;

@@ -12,6 +12,7 @@ pub use codec::{Record, RecordError};
 pub use dirty::Unwritten;
 pub use key::{ChannelId, Position, QueueOwner, is_queue_entry};
 pub use new::{NewRecord, PayloadSpan};
+pub use payload_id::PayloadDigest;
 pub use stored::{ReadError, StoredRecords};
 
 pub(super) use codec::{

@@ -1,12 +1,28 @@
-//! The identifier of a stored payload, as keys and values contain it.
+//! The identifier of a stored payload and its digest, as keys and values contain them.
 
+use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use crate::replica::ids::{Incarnation, NodeId};
 
-/// Identifies a payload. An upload is named after the command that carried its first part. Other
-/// payloads have one of the reserved values below as their `node`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+/// The whole SHA-256 of a payload, so that no publisher can find two payloads with the same one.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct PayloadDigest(pub(crate) [u8; 32]);
+
+impl PayloadDigest {
+    pub fn of(payload: &[u8]) -> Self {
+        Self(Sha256::digest(payload).into())
+    }
+
+    pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
+        bytes.try_into().ok().map(Self)
+    }
+}
+
+/// Identifies a payload. An upload or a retained copy is named after the command that carried its
+/// first part. Other payloads have one of the reserved values below as their `node`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub(crate) struct PayloadId {
     pub node: NodeId,
     pub incarnation: Incarnation,
@@ -56,7 +72,7 @@ impl PayloadId {
     }
 
     pub(crate) fn of_content(payload: &[u8]) -> Self {
-        let hash = Sha256::digest(payload);
+        let PayloadDigest(hash) = PayloadDigest::of(payload);
         let word = |skip| {
             hash.iter()
                 .skip(skip)
@@ -68,6 +84,11 @@ impl PayloadId {
             incarnation: word(0),
             seq: word(8),
         }
+    }
+
+    /// Whether no replica has other bytes under this id. Each counts its own serial numbers.
+    pub(crate) fn is_unique(self) -> bool {
+        !matches!(self.node, NUMBERED | MESSAGE)
     }
 
     /// Whether the bytes are a whole message and not only its payload.

@@ -1,14 +1,18 @@
 //! The retained messages of a shard, searchable by Topic Filter.
 
 mod claims;
+mod copies;
 pub(super) mod cursor;
 mod store;
 mod tree;
 mod unconfirmed;
 
+#[doc(hidden)]
+pub use copies::COPY_UNUSED_MS;
 pub use tree::{Matching, RetainedTree};
 #[doc(hidden)]
 pub use unconfirmed::UnconfirmedValue;
 
 pub(super) use claims::Claim;
+pub(super) use copies::RetainedCopy;
 pub(super) use store::RetainedStore;

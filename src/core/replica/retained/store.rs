@@ -7,6 +7,7 @@ use std::sync::Arc;
 use bytestring::ByteString;
 
 use super::claims::Claims;
+use super::copies::Copies;
 use super::cursor::RetainedCursor;
 use super::tree::RetainedTree;
 use super::unconfirmed::Unconfirmed;
@@ -25,6 +26,7 @@ pub(crate) struct RetainedStore {
     pub cursors: BTreeMap<ByteString, BTreeMap<ByteString, RetainedCursor>>,
     pub unconfirmed: Unconfirmed,
     pub claims: Claims,
+    pub copies: Copies,
     /// A message counts for the tenant that published it.
     pub tenants: UsageByTenant,
     /// The log index of the last `QueueEvent::Retained` since this replica was loaded. See also

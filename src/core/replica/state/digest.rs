@@ -38,6 +38,7 @@ impl State {
                 Ok(RecordKey::Outbox(_)) => {
                     self.canonical(record, &mut payloads, message_of_event_mut)
                 }
+                Ok(RecordKey::RetainedCopy(of)) if self.has_copy(&of) => Ok(Vec::new()),
                 Ok(_) | Err(_) => Ok(value),
             };
             digest.write(&key);

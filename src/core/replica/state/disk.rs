@@ -83,6 +83,9 @@ impl State {
         if !slot.is_stub() {
             return Some((slot.into_message()?, None));
         }
+        if let Some((entry, id)) = slot.reference() {
+            return Some((entry.message.clone()?, Some(*id)));
+        }
         match self.read_header(owner, slot.seq()) {
             Err(error) if error.is_damaged() => Some((
                 self.damaged_to_report(unreadable_message(slot.qos(), self.head.last_at_ms)),

@@ -34,7 +34,7 @@ impl State {
             sessions: self.retained.unconfirmed.bytes as u64,
             subscriptions: self.waits.footprint + self.retained.cursors_footprint,
             wills: self.sessions.due_wills.footprint,
-            retained: self.retained.footprint,
+            retained: self.retained.footprint + self.retained.copies.footprint(),
             queues: self.queues.footprint() + self.groups.footprint + self.excesses.footprint(),
             users: self.access.bytes() as u64,
             channels: self.channel_memory_bytes() + self.channels.staged.bytes as u64,

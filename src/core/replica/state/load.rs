@@ -118,6 +118,7 @@ impl State {
                 self.groups.first_seq = Some(seq);
             }
             RecordKey::Claim(client) => self.retained.claims.insert(client, decode(key, value)?),
+            RecordKey::RetainedCopy(digest) => self.load_copy(digest, key, value)?,
             RecordKey::Retained(topic) => self.load_retained(topic, key, value)?,
             RecordKey::Outbox(position) => self.load_event(position, key, value)?,
         }
@@ -404,6 +405,7 @@ impl State {
         self.queues
             .finish_load(all_queues(&self.sessions, &self.groups), &mut self.due);
         self.retained.finish_load(&mut self.due);
+        self.find_unused_copies();
         self.groups.finish_load();
         self.waits.finish_load(&mut self.due);
         if let Err(error) = self.update_channels().finish_load() {

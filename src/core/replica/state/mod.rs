@@ -3,6 +3,7 @@
 
 mod assigned;
 mod channels;
+mod copies;
 mod digest;
 mod disk;
 pub(super) mod excess;

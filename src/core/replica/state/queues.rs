@@ -10,7 +10,7 @@ use crate::replica::payloads::StoredPayload;
 use crate::replica::queues::returned::ReturnedEntry;
 use crate::replica::queues::{
     AHEAD_ENTRY_BYTES_MAX, Fetch, Held, Queue, QueueEntry, QueueHead, QueueRead, READ_ENTRIES_MAX,
-    RETAINED_ORIGIN_MAX, Slot, StoredLimits, fetch_entries,
+    RETAINED_ORIGIN_MAX, Slot, StoredLimits, fetch_entries, fetch_unwritten,
 };
 use crate::replica::records::QueueOwner;
 use crate::replica::retained::UnconfirmedValue;
@@ -443,11 +443,19 @@ impl State {
         let Some(queue) = self.queue_of(owner) else {
             return Vec::new();
         };
-        let read = |seq| match fetch_entries(self.disk.as_ref()?, owner, (seq, seq), true) {
-            Err(error) if error.is_damaged() => None,
-            read => read.map_err(|error| self.fail(error)).ok()??.pop(),
+        let read = |slot: &Slot| {
+            let disk = self.disk.as_ref()?;
+            let read = match slot.reference() {
+                Some(reference) => fetch_unwritten(disk, reference),
+                None => fetch_entries(disk, owner, (slot.seq(), slot.seq()), true)
+                    .map(|entries| entries?.pop()),
+            };
+            match read {
+                Err(error) if error.is_damaged() => None,
+                read => read.map_err(|error| self.fail(error)).ok()?,
+            }
         };
-        let whole = |slot: &Slot| slot.entry().or_else(|| read(slot.seq()));
+        let whole = |slot: &Slot| slot.entry().or_else(|| read(slot));
         queue.after(after, max).filter_map(whole).collect()
     }
 }

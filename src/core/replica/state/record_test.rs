@@ -98,6 +98,7 @@ fn keys_are_read_back_as_they_were_written() {
         RecordKey::Waiting(group("g", "t")),
         RecordKey::Held(group("g", "t")),
         RecordKey::Claim("c".into()),
+        RecordKey::RetainedCopy(crate::replica::PayloadDigest::of(b"p")),
         RecordKey::Retained("t".into()),
         RecordKey::Outbox(Position {
             index: 1,

@@ -64,6 +64,7 @@ impl State {
                 .chain(self.sessions.assumed_sent.records())
                 .chain(retained)
                 .chain(claims)
+                .chain(self.retained.copies.records())
                 .chain(outbox)
                 .chain(self.sessions.due_wills.records())
                 .chain(self.channels.records(|key| self.stored_value(key)))
@@ -288,6 +289,7 @@ impl State {
             RecordKey::GroupEpoch(id) => self.groups.epochs.get(id).map(encode),
             RecordKey::FirstGroupSeq => self.groups.first_seq.as_ref().map(encode),
             RecordKey::Claim(client) => self.retained.claims.by_client.get(client).map(encode),
+            RecordKey::RetainedCopy(digest) => self.retained.copies.get(digest).map(encode),
             RecordKey::Retained(topic) => self
                 .retained
                 .tree
@@ -319,14 +321,12 @@ impl State {
     }
 
     pub(super) fn slot_value(&self, owner: &QueueOwner, slot: &Slot) -> Option<Vec<u8>> {
-        match slot.entry() {
-            Some(entry) => Some(encode_referring(
-                entry,
-                self.payloads.id_of(slot.stored()),
-                |entry| entry.message.as_mut(),
-            )),
-            None => self.stored_value(&RecordKey::Entry(owner.clone(), slot.seq())),
-        }
+        let (entry, id) = match (slot.entry(), slot.reference()) {
+            (Some(entry), _) => (entry, self.payloads.id_of(slot.stored())),
+            (None, Some((entry, id))) => (entry.clone(), Some(*id)),
+            (None, None) => return self.stored_value(&RecordKey::Entry(owner.clone(), slot.seq())),
+        };
+        Some(encode_referring(entry, id, |entry| entry.message.as_mut()))
     }
 }
 

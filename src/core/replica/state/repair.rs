@@ -18,9 +18,10 @@ use crate::replica::outbox::{OutboxEvent, message_of_event};
 use crate::replica::payloads::{DiskReader, PART_BYTES};
 use crate::replica::queues::{QueueEntry, Slot, decode_entry};
 use crate::replica::records::{
-    ChannelRecord, PayloadId, Position, QueueOwner, ReadError, RecordKey, decode, decode_part,
-    decode_with_reference, encode, encode_part, encode_referring,
+    ChannelRecord, PayloadId, Position, QueueOwner, ReadError, RecordError, RecordKey, decode,
+    decode_part, decode_with_reference, encode, encode_part, encode_referring,
 };
+use crate::replica::retained::RetainedCopy;
 use crate::replica::sessions::is_internal;
 use crate::signal::{DropReason, Dropped, Receiver, RenderedOnce};
 
@@ -34,7 +35,8 @@ const HOLDERS_MAX: usize = 16;
 pub enum Wanted {
     /// The queue entry with this key.
     Entry { key: Bytes, with_payload: bool },
-    /// One part of that entry's payload, or of its encoded message.
+    /// One part of that entry's payload, or of its encoded message. From cluster version 11, the key
+    /// can also be that of a retained copy.
     Part {
         entry: Bytes,
         of_message: bool,
@@ -71,6 +73,9 @@ enum Found {
     Entry(QueueEntry),
     Value(Vec<u8>),
     OnDisk(DiskReader),
+    /// See `Slot::reference`.
+    Unwritten(DiskReader, QueueEntry, PayloadId),
+    Part(DiskReader, PayloadId, u32),
 }
 
 /// The queue entries that cannot be delivered without some records, by queue.
@@ -97,6 +102,10 @@ impl State {
                     entries.push(owner.entry_key(slot.seq()).into());
                 }
             });
+        }
+        for (id, entries) in holders.iter_mut().filter(|(_, it)| it.is_empty()) {
+            let copy = self.payloads.pinned_as(*id).map(RecordKey::RetainedCopy);
+            entries.extend(copy.map(|key| Bytes::from(key.encode())));
         }
         let source = |key: &RecordKey| {
             if let RecordKey::PayloadPart(id, ordinal) = *key {
@@ -233,7 +242,17 @@ impl State {
                 .or_else(on_disk),
             (Ok(RecordKey::Entry(owner, seq)), Wanted::Entry { .. } | Wanted::Part { .. }) => {
                 let slot = self.slot(&owner, seq).filter(|slot| slot.has_message());
-                slot.and_then(|slot| slot.entry().map(Found::Entry).or_else(on_disk))
+                slot.and_then(|slot| match slot.reference().cloned() {
+                    Some((entry, id)) => Some(Found::Unwritten(self.disk.clone()?, entry, id)),
+                    None => slot.entry().map(Found::Entry).or_else(on_disk),
+                })
+            }
+            (Ok(RecordKey::RetainedCopy(digest)), Wanted::Part { ordinal, .. }) => {
+                let id = self.retained.copies.payload(&digest);
+                id.and_then(|id| match self.payloads.part(id, *ordinal) {
+                    Some((_, part)) => Some(Found::Value(part.to_vec())),
+                    None => Some(Found::Part(self.disk.clone()?, id, *ordinal)),
+                })
             }
             (Ok(RecordKey::Outbox(position)), Wanted::Event { .. }) => {
                 match self.outbox.get(position) {
@@ -265,8 +284,8 @@ impl State {
         }
     }
 
-    /// The commands that give up the queued messages which need these records, each with its number
-    /// of messages.
+    /// The commands that give up the retained copies and the queued messages which need these
+    /// records, each with its number of messages.
     #[doc(hidden)]
     pub fn discards_of_damaged(&self, keys: &[Vec<u8>]) -> Vec<(Command, u64)> {
         let discard = |(owner, seqs): (QueueOwner, Vec<u64>)| {
@@ -286,7 +305,15 @@ impl State {
             };
             (command, messages)
         };
-        self.dependants(keys).into_iter().map(discard).collect()
+        let copy_of_key = |key: &Vec<u8>| {
+            self.payloads
+                .pinned_as(payload_of(&RecordKey::decode(key).ok()?)?)
+        };
+        let copies: BTreeSet<_> = keys.iter().filter_map(copy_of_key).collect();
+        // The copies go first, so that the next subscriber uploads the payload again.
+        let forget = |digest| (Extension::ForgetCopies(vec![digest]).into(), 0);
+        let discards = self.dependants(keys).into_iter().map(discard);
+        copies.into_iter().map(forget).chain(discards).collect()
     }
 
     /// See `Extension::DiscardDamaged`.
@@ -400,6 +427,10 @@ impl CopyRead {
             Found::Value(value) => return Ok(Some(value)),
             Found::Entry(entry) => entry,
             Found::OnDisk(disk) => return read_stored(&disk, &self.wanted),
+            Found::Unwritten(disk, entry, id) => {
+                return copy_of_stored(&disk, entry, Some(id), &self.wanted);
+            }
+            Found::Part(disk, id, ordinal) => return read_part(&disk, id, ordinal),
         };
         Ok(copy_of(entry, &self.wanted))
     }
@@ -417,10 +448,33 @@ fn read_stored(disk: &DiskReader, wanted: &Wanted) -> Result<Option<Vec<u8>>, Re
     if matches!(wanted, Wanted::ChannelMessage { .. }) {
         return Ok(Some(value));
     }
-    let (mut entry, reference) =
-        decode_entry(key, &value).map_err(|error| ReadError(error.to_string()))?;
-    let (Some(id), Some(message)) = (reference.map(|reference| reference.id), &mut entry.message)
-    else {
+    let unreadable = |error: RecordError| ReadError(error.to_string());
+    if let (Ok(RecordKey::RetainedCopy(_)), Wanted::Part { ordinal, .. }) =
+        (RecordKey::decode(key), wanted)
+    {
+        return match decode(key, &value).map_err(unreadable)? {
+            RetainedCopy::Stored(id) => read_part(disk, id, *ordinal),
+            RetainedCopy::Claimed { .. } => Ok(None),
+        };
+    }
+    let (entry, reference) = decode_entry(key, &value).map_err(unreadable)?;
+    copy_of_stored(disk, entry, reference.map(|reference| reference.id), wanted)
+}
+
+fn read_part(disk: &DiskReader, id: PayloadId, ordinal: u32) -> Result<Option<Vec<u8>>, ReadError> {
+    let key = RecordKey::PayloadPart(id, ordinal).encode();
+    let value = disk.records().get(&key)?;
+    Ok(value.and_then(|value| Some(decode_part(&key, &value).ok()?.1.to_vec())))
+}
+
+/// Like `copy_of`, for an entry whose message may lack the stored payload `id`.
+fn copy_of_stored(
+    disk: &DiskReader,
+    mut entry: QueueEntry,
+    id: Option<PayloadId>,
+    wanted: &Wanted,
+) -> Result<Option<Vec<u8>>, ReadError> {
+    let (Some(id), Some(message)) = (id, &mut entry.message) else {
         return Ok(copy_of(entry, wanted));
     };
     if let Wanted::Part {
@@ -430,9 +484,7 @@ fn read_stored(disk: &DiskReader, wanted: &Wanted) -> Result<Option<Vec<u8>>, Re
     } = *wanted
         && of_message == id.is_message()
     {
-        let key = RecordKey::PayloadPart(id, ordinal).encode();
-        let value = disk.records().get(&key)?;
-        return Ok(value.and_then(|value| Some(decode_part(&key, &value).ok()?.1.to_vec())));
+        return read_part(disk, id, ordinal);
     }
     if id.is_message()
         || !matches!(

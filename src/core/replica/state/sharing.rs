@@ -22,7 +22,7 @@ use crate::signal::namespace::{Namespace, is_in_namespace};
 /// stored payload takes some memory.
 const SAVED_BYTES_MIN: usize = 1024;
 /// Payloads that may recur are found by their hash within this range. Hashing a longer one would
-/// hold up the shard.
+/// hold up the shard, which only a restore may do.
 const HASHED_BYTES: std::ops::RangeInclusive<usize> = 128..=16 * 1024 * 1024;
 /// A message whose topic and properties are larger than this may be shared as a whole.
 const HEADER_BYTES_MAX: usize = 512;
@@ -62,6 +62,7 @@ fn is_report(message: &Message) -> bool {
 impl State {
     /// Gives the changed records their references, and removes the payloads that have none left.
     pub(super) fn share_payloads(&mut self, queues: &[NewEntries]) {
+        let has_restored = self.has_restored;
         let mut holders = self.holding_entries(queues);
         self.add_other_holders(&mut holders);
         let mut counts: HashMap<Share, usize, RandomState> = HashMap::default();
@@ -91,6 +92,11 @@ impl State {
         let mut added: HashMap<Share, PayloadId, RandomState> = HashMap::default();
         for (Holder { key, message, .. }, share) in sharing {
             let id = *added.entry(share).or_insert_with(|| match share {
+                Share::Stored(id)
+                    if has_restored && message.payload.len() > *HASHED_BYTES.end() =>
+                {
+                    self.payloads.first_equal(id, &message.payload)
+                }
                 Share::Stored(id) => id,
                 Share::Payload(_) => self.payloads.add(&message.payload, &mut self.dirty),
                 Share::Content(_) => self
@@ -100,6 +106,7 @@ impl State {
             });
             self.set_reference(key, Some(id));
         }
+        self.find_unused_copies();
         self.payloads.collect(&mut self.dirty);
     }
 
@@ -116,7 +123,8 @@ impl State {
             {
                 let Some(message) = slot.message().filter(|message| !is_small(message)).cloned()
                 else {
-                    slot.set_written(None, &mut self.payloads);
+                    let id = slot.reference().map(|(_, id)| *id);
+                    slot.set_written(id, &mut self.payloads);
                     continue;
                 };
                 let may_recur = slot.is_retained_origin()
@@ -176,6 +184,7 @@ impl State {
                 | RecordKey::GroupEpoch(_)
                 | RecordKey::FirstGroupSeq
                 | RecordKey::Claim(_)
+                | RecordKey::RetainedCopy(_)
                 | RecordKey::Consumer(_)
                 | RecordKey::RetainedCursor(..)
                 | RecordKey::Unconfirmed(_)
@@ -225,10 +234,9 @@ impl State {
             return Some(whole);
         }
         // An upload for one retained delivery or report is replaced by the copy that all can share.
-        let is_kept = self
-            .payloads
-            .of(message)
-            .is_some_and(|id| self.payloads.is_stored(id, 0));
+        let is_kept = self.payloads.of(message).is_some_and(|id| {
+            self.payloads.is_stored(id, 0) || self.payloads.pinned_as(id).is_some()
+        });
         let all_may_recur = counts.get(&Share::Content(at)) == counts.get(&Share::Payload(at));
         if all_may_recur && HASHED_BYTES.contains(&length) && !is_kept {
             return Some(Share::Content(at));
@@ -277,8 +285,10 @@ impl State {
             .payloads
             .referring()
             .filter_map(|(key, _)| self.reference_of(key));
+        let unwritten = self.slots().filter_map(|slot| Some(slot.reference()?.1));
         self.slots()
             .filter_map(|slot| self.payloads.id_of(slot.stored()))
+            .chain(unwritten)
             .chain(others)
             .collect()
     }

@@ -205,7 +205,7 @@ impl State {
                 .skip(first)
                 .filter(|(_, slot)| slot.is_written())
             {
-                if is_served && index < RESIDENT_FIRST {
+                if is_served && index < RESIDENT_FIRST && !slot.is_stub() {
                     slot.keep_within(&disk.budget);
                 } else {
                     slot.evict();

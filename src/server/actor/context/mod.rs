@@ -21,6 +21,7 @@ pub mod render;
 pub mod resources;
 pub mod retain_order;
 pub(crate) mod retained_changes;
+pub(crate) mod retained_digests;
 pub mod signal_bus;
 pub mod state;
 pub(crate) mod tenant_connects;
@@ -76,6 +77,7 @@ use render::Renderer;
 use resources::Resources;
 use retain_order::RetainOrder;
 use retained_changes::RetainedChanges;
+use retained_digests::RetainedDigests;
 use signal_bus::SignalBus;
 use state::{Groups, PendingTakeovers, RetainedLimits, RetainedReservations};
 use tenant_connects::TenantConnects;
@@ -124,6 +126,7 @@ pub struct ServerContext {
     pub retaining: RetainedReservations,
     pub(crate) unconsumed_retained: UnconsumedRetained,
     pub(crate) retained_changes: RetainedChanges,
+    pub(crate) retained_digests: RetainedDigests,
     pub detours: RetainOrder,
     pub(crate) wills: RecentWills,
     pub(crate) held_connects: HeldConnects,
@@ -217,6 +220,7 @@ impl ServerContext {
             retaining: RetainedReservations::default(),
             unconsumed_retained: UnconsumedRetained::default(),
             retained_changes: RetainedChanges::default(),
+            retained_digests: RetainedDigests::default(),
             detours: RetainOrder::default(),
             wills: RecentWills::new(&resources),
             held_connects: HeldConnects::default(),

@@ -1,5 +1,6 @@
 //! Commands that fill, empty and remove stored queues.
 
+mod copies;
 mod enqueue;
 mod excess;
 mod group;

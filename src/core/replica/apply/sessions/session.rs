@@ -13,9 +13,9 @@ use crate::replica::command::Target;
 use crate::replica::event::Outcome;
 use crate::replica::ids::ConnectionRef;
 use crate::replica::outbox::OutboxEvent;
-use crate::replica::records::{QueueOwner, RecordKey};
+use crate::replica::records::{PayloadId, QueueOwner, RecordKey};
 use crate::replica::retained::UnconfirmedValue;
-use crate::replica::retained::cursor::{RetainedEntry, RetainedPage};
+use crate::replica::retained::cursor::RetainedPage;
 use crate::replica::sessions::{ConsumerAction, SubscriptionRecord, client_id};
 use crate::replica::state::State;
 use crate::signal::removal::RemovalReason;
@@ -70,6 +70,20 @@ impl State {
         scope: &mut Scope,
         page: &RetainedPage,
     ) -> Outcome {
+        if page.carries_copy() {
+            self.store_copy(scope, page)
+        } else {
+            self.queue_page(scope, page, &[])
+        }
+    }
+
+    /// `payloads` has the stored payload of each entry whose message lacks it.
+    pub(in crate::replica::apply) fn queue_page(
+        &mut self,
+        scope: &mut Scope,
+        page: &RetainedPage,
+        payloads: &[Option<PayloadId>],
+    ) -> Outcome {
         let client = &page.client;
         if self
             .sessions
@@ -79,22 +93,19 @@ impl State {
         {
             return superseded();
         }
-        for RetainedEntry {
-            message,
-            qos,
-            subscription_ids,
-        } in &page.entries
-        {
-            let client = client.clone();
-            let subscription_ids = subscription_ids.clone();
+        for (at, entry) in page.entries.iter().enumerate() {
+            if let Some(Some(id)) = payloads.get(at) {
+                self.enqueue_copy(scope, client, entry, *id);
+                continue;
+            }
             let target = Target::Session {
-                client,
-                qos: *qos,
+                client: client.clone(),
+                qos: entry.qos,
                 retain: true,
-                subscription_ids,
+                subscription_ids: entry.subscription_ids.clone(),
                 retained_origin: true,
             };
-            self.enqueue(scope, message, &[target], self.queues.bounds());
+            self.enqueue(scope, &entry.message, &[target], self.queues.bounds());
         }
         for (filter, cursor) in &page.cursors {
             let subscription = SubscriptionFilter {

@@ -1,0 +1,48 @@
+//! Reads and loads the copies of retained payloads, and finds the unused ones (see
+//! `retained::copies`).
+
+use super::State;
+use crate::replica::command::{Command, Extension};
+use crate::replica::payloads::PAYLOAD_MISSING;
+use crate::replica::records::{PayloadDigest, RecordError, damaged, decode};
+use crate::replica::retained::RetainedCopy;
+
+impl State {
+    /// Whether a page can name this payload by its digest.
+    #[doc(hidden)]
+    pub fn has_copy(&self, digest: &PayloadDigest) -> bool {
+        self.retained.copies.payload(digest).is_some()
+    }
+
+    /// The command that deletes up to `max` copies which have been unused for long.
+    #[doc(hidden)]
+    pub fn forget_unused_copies(&self, now_ms: u64, max: usize) -> Option<Command> {
+        let digests: Vec<_> = self.retained.copies.expired(now_ms).take(max).collect();
+        (!digests.is_empty()).then(|| Extension::ForgetCopies(digests).into())
+    }
+
+    /// Call it when all records have their references: before `PayloadStore::collect`, and at the
+    /// end of a load.
+    pub(super) fn find_unused_copies(&mut self) {
+        let now_ms = self.head.last_at_ms;
+        for digest in self.payloads.newly_unused() {
+            self.retained.copies.set_unused(digest, Some(now_ms));
+        }
+    }
+
+    pub(super) fn load_copy(
+        &mut self,
+        digest: PayloadDigest,
+        key: &[u8],
+        value: &[u8],
+    ) -> Result<(), RecordError> {
+        let copy = decode(key, value)?;
+        if matches!(copy, RetainedCopy::Stored(id) if !self.payloads.is_complete(id)) {
+            return Err(damaged(key, PAYLOAD_MISSING));
+        }
+        self.retained
+            .copies
+            .insert(digest, copy, &mut self.payloads);
+        Ok(())
+    }
+}
