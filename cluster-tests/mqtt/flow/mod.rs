@@ -6,6 +6,7 @@ mod cases;
 mod client_bursts;
 mod cluster_send_ahead;
 mod downloads;
+mod drop_reasons;
 mod first_window;
 mod forwarding;
 mod full_offline_queues;

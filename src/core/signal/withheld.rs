@@ -2,6 +2,9 @@
 //!
 //! `DropReason` is released as an exhaustive enum. So such a drop has the reason [`REASON`], and
 //! its message ends with a user property that tells it from the other drops of that reason.
+//!
+//! A publisher can send the same property. Any other drop of such a message is therefore
+//! [`escaped`]: it gets one more property, with the true reason.
 
 use std::sync::Arc;
 
@@ -17,6 +20,9 @@ pub const REASON: DropReason = DropReason::ExtensionPreventedOutbound;
 pub(crate) const DROP_DETAIL: &str = "troupemq-drop-detail";
 /// It is stored in outboxes, so it must not change.
 const DETAIL: &str = "the receiver may not read this topic";
+/// The name in the properties that this process adds. A name that a client has sent is at another
+/// address.
+static OWN_NAME: ByteString = ByteString::from_static(DROP_DETAIL);
 
 /// The message to report for such a drop.
 pub fn marked(message: Arc<Message>) -> Arc<Message> {
@@ -24,10 +30,9 @@ pub fn marked(message: Arc<Message>) -> Arc<Message> {
 }
 
 pub(super) fn with_detail(mut message: Arc<Message>, detail: &'static str) -> Arc<Message> {
-    Arc::make_mut(&mut message).user_properties.push((
-        ByteString::from_static(DROP_DETAIL),
-        ByteString::from_static(detail),
-    ));
+    Arc::make_mut(&mut message)
+        .user_properties
+        .push((OWN_NAME.clone(), ByteString::from_static(detail)));
     message
 }
 
@@ -36,7 +41,33 @@ pub(super) fn detail_of(message: &Message) -> Option<&str> {
     (name == DROP_DETAIL).then_some(&**text)
 }
 
+/// Whether the message ends with a property that changes the reason of a drop.
+pub(crate) fn ends_with_mark(message: &Message) -> bool {
+    detail_of(message).is_some_and(|detail| {
+        detail == DETAIL || Shortage::ALL.iter().any(|it| it.detail() == detail)
+    })
+}
+
+/// The message to report for a drop that has no other cause than `reason`.
+pub fn escaped(message: &Arc<Message>, reason: DropReason) -> Arc<Message> {
+    if ends_with_mark(message) {
+        with_detail(Arc::clone(message), reason.text())
+    } else {
+        Arc::clone(message)
+    }
+}
+
 impl Dropped {
+    /// Escapes a mark that this process has not added. `apply` must not call it, because the result
+    /// differs between nodes.
+    #[doc(hidden)]
+    pub fn escape_foreign_mark(&mut self) {
+        let last = self.message.user_properties.last();
+        if last.is_some_and(|(name, _)| name.as_ptr() != OWN_NAME.as_ptr()) {
+            self.message = escaped(&self.message, self.reason);
+        }
+    }
+
     /// Whether the receiver was not permitted to read the message.
     #[doc(hidden)]
     pub fn is_withheld(&self) -> bool {

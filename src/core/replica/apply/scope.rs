@@ -11,7 +11,7 @@ use crate::replica::event::{Applied, Event};
 use crate::replica::ids::{Incarnation, NodeId};
 use crate::replica::sessions::SubscriptionChange;
 use crate::signal::shortage::Shortage;
-use crate::signal::withheld;
+use crate::signal::{DropReason, withheld};
 
 /// The context of one log entry: its time, its index and the output so far.
 #[derive(Debug)]
@@ -32,6 +32,8 @@ pub(super) struct Scope {
     /// The last message that was marked with a shortage, before and after. The reports of a
     /// broadcast share it, so that it is stored once.
     marked: Option<(Shortage, Arc<Message>, Arc<Message>)>,
+    /// The same for the last message that was escaped.
+    escaped: Option<(DropReason, Arc<Message>, Arc<Message>)>,
     /// The current command carries an `Identity`, which has been checked.
     pub is_identified: bool,
     /// A queue refused the current command's message.
@@ -61,6 +63,7 @@ impl Scope {
             withholds: false,
             shortage: None,
             marked: None,
+            escaped: None,
             is_identified: false,
             refused: false,
             reported: Reported::default(),
@@ -85,6 +88,21 @@ impl Scope {
         };
         self.marked = Some((shortage, message, Arc::clone(&marked)));
         marked
+    }
+
+    /// Escapes a publisher's mark on a dropped message, unless `with_cause` will add a true one.
+    pub(super) fn escape(&mut self, message: Arc<Message>, reason: DropReason) -> Arc<Message> {
+        if self.withholds || self.shortage.is_some() || !withheld::ends_with_mark(&message) {
+            return message;
+        }
+        let escaped = match self.escaped.take() {
+            Some((last, sent, escaped)) if last == reason && Arc::ptr_eq(&sent, &message) => {
+                escaped
+            }
+            _ => withheld::escaped(&message, reason),
+        };
+        self.escaped = Some((reason, message, Arc::clone(&escaped)));
+        escaped
     }
 
     pub(super) fn emit(&mut self, event: Event) {

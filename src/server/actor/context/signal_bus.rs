@@ -117,10 +117,13 @@ impl SignalBus {
         self.overflowed.load(Ordering::Relaxed)
     }
 
-    pub fn post(&self, item: BusItem) {
+    pub fn post(&self, mut item: BusItem) {
         let Some(listener) = self.listener.get() else {
             return;
         };
+        if let BusItem::Local(Signal::Dropped(dropped)) = &mut item {
+            dropped.escape_foreign_mark();
+        }
         // Outbox items are bounded by the log's pace and must reach local clients, so only local
         // signals are dropped.
         if let BusItem::Local(signal) = &item {

@@ -20,7 +20,7 @@ use crate::replica::{NodeId, ShardId, State, consumer};
 use crate::routing::{ClientMatch, Matches};
 use crate::signal::namespace::Namespace;
 use crate::signal::shortage::Shortage;
-use crate::signal::{DropReason, Dropped, Receiver, RenderedOnce, Signal};
+use crate::signal::{DropReason, Dropped, Receiver, RenderedOnce, Signal, withheld};
 
 /// With fewer offline receivers, the locks of their shards would cost more than early drops save.
 const OFFLINE_RECEIVERS_MIN: usize = 32;
@@ -170,7 +170,8 @@ impl EarlyDrops {
         };
         let is_full = |index: &&usize| self.without_memory.binary_search(index).is_err();
         let full = self.receivers.iter().filter(is_full).filter_map(missed);
-        let count = self.report_all(node, message, full);
+        let reported = withheld::escaped(message, DropReason::ClientMessageQueueFull);
+        let count = self.report_all(node, &reported, full);
         let early_drops_total = &node.metrics.vitals.backpressure_early_drops_total;
         early_drops_total.inc_by(count);
         if !self.without_memory.is_empty() {

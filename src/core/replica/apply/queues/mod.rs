@@ -10,6 +10,8 @@ mod removal;
 #[cfg(test)]
 mod assigned_test;
 #[cfg(test)]
+mod drop_detail_test;
+#[cfg(test)]
 mod excess_test;
 #[cfg(test)]
 mod grace_test;
