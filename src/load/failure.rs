@@ -1,6 +1,7 @@
 //! The errors of the load generator.
 
 use std::io;
+use std::net::SocketAddr;
 
 use crate::mqtt::ReasonCode;
 use crate::mqtt::codec::DecodeError;
@@ -59,6 +60,19 @@ impl Failure {
             Self::Refused { code, .. } => TRANSIENT.contains(code),
             Self::Plan(_) | Self::Files { .. } | Self::Protocol(_) | Self::Local { .. } => false,
         }
+    }
+
+    /// Names the protocol of a server whose first bytes are not those of MQTT.
+    pub(super) fn of_other_protocol(address: SocketAddr, first_bytes: &[u8]) -> Option<Self> {
+        let advice = match first_bytes {
+            // The header of an alert or a handshake record.
+            [0x15 | 0x16, 0x03, ..] => "TLS; add --tls, or use the port without TLS",
+            [b'H', b'T', b'T', b'P', b'/', ..] => {
+                "HTTP; add --ws if it is a WebSocket listener, or use the MQTT port"
+            }
+            _ => return None,
+        };
+        Some(Self::Protocol(format!("{address} answers with {advice}")))
     }
 
     pub(super) fn local(what: &'static str) -> impl FnOnce(io::Error) -> Self {

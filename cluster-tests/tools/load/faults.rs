@@ -13,6 +13,8 @@ use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 use crate::harness::script::{interop_skipped, run, start};
 use crate::harness::{ports, program, wait};
+use crate::mqtt::transports::pki::Pki;
+use crate::mqtt::transports::{KINDS, address, config};
 
 const REFUSED: &str = "troupemq_connects_refused_total";
 
@@ -248,6 +250,40 @@ fn a_storm_that_retries_says_at_once_why_it_cannot_connect() {
                 && printed.lines().count() == 1,
             "{printed}"
         );
+    }
+}
+
+#[test]
+fn a_storm_that_retries_fails_if_no_client_connects_within_the_connect_timeout() {
+    let address = std::net::SocketAddr::from(([127, 0, 0, 1], ports::reserve()));
+    for options in [
+        "--burst --retry 10ms",
+        "--retry 5m",
+        "--retry 10ms --session-expiry 60 --resume",
+    ] {
+        let scene = format!("connect --clients 200 --connect-timeout 300ms --hold 10m {options}");
+        let (code, json) = play(address, &scene);
+        let faults = json["faults"].to_string();
+        assert!(
+            code == Some(1) && faults.contains(&format!("cannot connect to {address}")),
+            "{options}: {faults}"
+        );
+    }
+}
+
+#[test]
+fn a_port_of_another_protocol_is_named() {
+    let _permit = acquire(Weight::Node);
+    let pki = Pki::new();
+    let node = Node::ready(config(&pki, "NONE", WITHIN));
+    for (server, advice) in [
+        (address(&node, KINDS[1]), "answers with TLS; add --tls"),
+        (address(&node, KINDS[2]), "answers with HTTP; add --ws"),
+        (node.http(), "answers with HTTP"),
+    ] {
+        let (code, json) = play(server, "connect --clients 1 --retry 10ms");
+        let faults = json["faults"].to_string();
+        assert!(code == Some(1) && faults.contains(advice), "{faults}");
     }
 }
 

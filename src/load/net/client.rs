@@ -115,6 +115,10 @@ impl Client {
             receive_maximum: u16::MAX,
         };
         client.send(&Packet::Connect(connect)).await?;
+        client.inbox.fill(&mut client.stream).await?;
+        if let Some(failure) = Failure::of_other_protocol(server.address, client.inbox.unread()) {
+            return Err(failure);
+        }
         match client.next_packet().await? {
             Packet::Connack(connack) => client.accept_connack(&connack, server.address)?,
             other => return Err(unexpected("CONNACK", &other)),

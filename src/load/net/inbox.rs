@@ -69,8 +69,13 @@ impl Inbox {
         }
     }
 
+    /// The bytes that were read but not taken.
+    pub(super) fn unread(&self) -> &[u8] {
+        &self.buffer[self.start..self.end]
+    }
+
     /// Returns the bytes that were read but not taken.
     pub(crate) fn into_rest(self) -> Vec<u8> {
-        self.buffer[self.start..self.end].to_vec()
+        self.unread().to_vec()
     }
 }

@@ -11,6 +11,7 @@ use std::time::Duration;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
 use tokio::task::{JoinHandle, spawn_local};
+use tokio::time::{Instant, sleep_until};
 
 use super::{
     Names, Opened, SETUP_WITHIN, client_numbers, conclude, end_session, join_all, rate_limit,
@@ -488,7 +489,7 @@ impl Clients {
     }
 
     /// Connects a client. After a failure it tries another server: each of them once, or for ever if
-    /// the plan allows retries.
+    /// the plan allows retries. Those end if no client has connected within the connect timeout.
     async fn open(
         &self,
         number: usize,
@@ -496,11 +497,13 @@ impl Clients {
         began_ns: u64,
         is_measured: bool,
     ) -> Result<(Opened, Handshake), Failure> {
+        let first_attempt = *self.names.first_attempt.get_or_init(Instant::now);
         loop {
             let server = attempts.server;
             let failure = match self.attempt(number, server, began_ns).await {
                 Ok((client, handshake)) => {
                     self.names.has_begun.store(true, Ordering::Relaxed);
+                    self.names.has_connected.store(true, Ordering::Relaxed);
                     return Ok((Opened { client, server }, handshake));
                 }
                 Err(failure) => failure,
@@ -521,8 +524,21 @@ impl Clients {
                     .counters
                     .add_reason(FailureKind::FailedAttempt, &failure);
             }
-            self.pause(number).await;
-            attempts.change_server();
+            // Each server gets one attempt, because only the first may be down.
+            let may_give_up = !attempts.has_untried();
+            tokio::select! {
+                biased;
+                () = self.nobody_connects(first_attempt), if may_give_up => return Err(failure),
+                () = self.pause(number) => attempts.change_server(),
+            }
+        }
+    }
+
+    /// Resolves after the connect timeout, unless a client has connected by then.
+    async fn nobody_connects(&self, first_attempt: Instant) {
+        sleep_until(first_attempt + self.names.target.connect_timeout).await;
+        if self.names.has_connected.load(Ordering::Relaxed) {
+            std::future::pending().await
         }
     }
 

@@ -15,8 +15,8 @@ mod verdict;
 use std::cell::RefCell;
 use std::pin::pin;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -185,6 +185,10 @@ struct Names {
     has_reached: AtomicBool,
     /// Whether a client of the `connect` scene has connected, or has reported that it retries.
     has_begun: AtomicBool,
+    /// Whether a client of the `connect` scene has connected.
+    has_connected: AtomicBool,
+    /// When the first client of the `connect` scene began to connect.
+    first_attempt: OnceLock<tokio::time::Instant>,
     /// When a client last made its first connection.
     progressed: Mutex<Instant>,
 }
@@ -207,6 +211,8 @@ impl Names {
             reconnects: false,
             has_reached: AtomicBool::new(false),
             has_begun: AtomicBool::new(false),
+            has_connected: AtomicBool::new(false),
+            first_attempt: OnceLock::new(),
             progressed: Mutex::new(Instant::now()),
             target,
         }
