@@ -12,5 +12,6 @@ pub mod presence;
 mod retained;
 mod sessions;
 mod shared;
+mod storms;
 pub mod transports;
 mod wills;

@@ -40,6 +40,8 @@ mod per_thread;
 mod process;
 pub mod rate_limited;
 mod recent;
+#[doc(hidden)]
+pub mod refusal_metrics;
 mod summary;
 mod system;
 pub mod utc;

@@ -16,6 +16,7 @@ use super::packet_type::{IncomingPacket, OutgoingPacket, PacketCounts};
 use super::per_thread::PerThread;
 use super::process::ProcessMetrics;
 use super::recent::RecentMetrics;
+use super::refusal_metrics::RefusalMetrics;
 use super::system::SystemMetrics;
 use crate::mqtt::{Packet, ReasonCode};
 use crate::signal::removal::{Removal, RemovalReason};
@@ -37,6 +38,8 @@ pub struct Metrics {
     pub disk: DiskMetrics,
     #[doc(hidden)]
     pub damage: DamageMetrics,
+    #[doc(hidden)]
+    pub refusals: RefusalMetrics,
     /// Dead messages without the broker's own events, as the console counts them. Only the status
     /// page shows it.
     #[doc(hidden)]
@@ -91,6 +94,7 @@ impl Metrics {
             memory: MemoryMetrics::register(&registry)?,
             disk: DiskMetrics::register(&registry)?,
             damage: DamageMetrics::register(&registry)?,
+            refusals: RefusalMetrics::register(&registry)?,
             dead_without_events: 0.into(),
             removed_in_bulk: 0.into(),
             packets: PacketCounts::register(&registry)?,

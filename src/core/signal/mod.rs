@@ -4,6 +4,8 @@ pub mod namespace;
 #[doc(hidden)]
 pub mod presence_topic;
 #[doc(hidden)]
+pub mod refusal;
+#[doc(hidden)]
 pub mod refused_delivery;
 #[doc(hidden)]
 pub mod removal;

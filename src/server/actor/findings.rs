@@ -18,7 +18,8 @@ use crate::auth::jwt::is_token;
 use crate::session::mount::split_key;
 
 #[doc(hidden)]
-pub use refusal::RefusalCause;
+pub use crate::signal::refusal::RefusalCause;
+pub(crate) use refusal::{cause_of_code, cause_of_fault};
 
 /// The limit of each of the three tables.
 const TABLE_BYTES_MAX: usize = 8 * 1024 * 1024;

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use tokio::net::TcpStream;
 use tokio_rustls::rustls;
 
+use super::departure::is_closed;
 use super::handshake_limit::{HANDSHAKES_MAX, HandshakeLimit};
 use super::stream::{PrefixedStream, Socket, StreamTransport};
 use super::websocket::{self, transport::WebSocketTransport};
@@ -163,6 +164,9 @@ impl Endpoint {
                         stream.readable().await?;
                     }
                     let permit = UPGRADES.with(HandshakeLimit::clone).acquire().await?;
+                    if is_closed(socket.tcp()) {
+                        return Err(io::ErrorKind::UnexpectedEof.into());
+                    }
                     let upgrade = websocket::upgrade_with(socket, endpoint, options, from_proxy);
                     permit.run(Box::pin(upgrade)).await?
                 };

@@ -6,12 +6,15 @@
 mod admission;
 #[doc(hidden)]
 pub mod availability;
+mod backlog;
 pub mod connection;
+mod departure;
 mod described;
 mod handshake_limit;
 pub mod open_files;
 mod pacer;
 pub mod proxy;
+mod refusal;
 pub mod socket;
 pub mod stream;
 pub mod tls;
@@ -27,27 +30,29 @@ use actix_rt::ArbiterHandle;
 use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
 
+use crate::actor::auth::refusals::{Attempt, Refused};
 use crate::actor::client::Client;
-use crate::actor::findings::{Incident, RefusalCause};
-use crate::actor::mailbox::clock;
+use crate::actor::context::ServerContext;
+use crate::actor::findings::RefusalCause;
 use crate::actor::mailbox::transport::ListenerName;
 use crate::actor::worker::hub::Local;
 use crate::config::TopicGrammar;
 use crate::config::settings::{ListenerKind, ListenerOptions, ListenerSettings};
 use crate::config::tls::TlsError;
 use crate::telemetry::RateLimited;
-use admission::{Admitted, ConnectLimiter, Refusal};
+use admission::Admitter;
 use availability::ClientPort;
+use backlog::Backlog;
 use connection::{Endpoint, HandshakeFailed, Opened};
 use open_files::FileBudget;
 use pacer::HandshakePacer;
+use refusal::Refusals;
 use tls::reload::{self, Reloader};
 use tls::resumption::NodeTickets;
 
 /// The timeout of each step before MQTT if the configuration sets none.
 const STEP_MAX: Duration = Duration::from_secs(60);
 
-static NO_FILES: RateLimited = RateLimited::new(Duration::from_secs(5));
 static HANDSHAKE: RateLimited = RateLimited::new(Duration::from_secs(5));
 
 /// A listener could not start.
@@ -98,6 +103,7 @@ struct Listener {
     options: ListenerOptions,
     /// Whether new connections wait for the [`HandshakePacer`].
     is_paced: bool,
+    refusals: Refusals,
     port: Arc<ClientPort>,
 }
 
@@ -176,11 +182,8 @@ pub fn start_with_tickets(
         .first()
         .map_or(Ok(wanted), |s| s.local_addr())
         .map_err(failed(wanted))?;
-    let admission = Arc::new(ConnectLimiter::new(
-        settings.name.clone(),
-        settings.connect_overload,
-        settings.tls.is_some(),
-    ));
+    let rate = settings.connect_overload.filter(|it| it.rate.is_finite());
+    let shared_backlog = rate.map(Backlog::with_rate);
     let kind = match (&settings.kind, &settings.tls) {
         (ListenerKind::Tcp, None) => "TCP Listener",
         (ListenerKind::Tcp, Some(_)) => "TCP Listener with TLS",
@@ -211,18 +214,27 @@ pub fn start_with_tickets(
         endpoint,
         options,
         is_paced,
+        refusals: Refusals::new(settings.tls.is_some()),
         port: Arc::default(),
     });
     for arbiter in arbiters {
         let Some(socket) = sockets.pop() else { break };
         let listener = Arc::clone(&listener);
-        let admission = Arc::clone(&admission);
+        let shared_backlog = shared_backlog.clone();
         let stop = stop.clone();
         arbiter.spawn_fn(move || {
             let Some(local) = local() else { return };
             handshake_limit::set_share(local.node().resources(), local.node().hubs().len());
             HandshakePacer::current().set_window(&local.connect_window);
-            actix_rt::spawn(accept(socket, local, stop, listener, admission, files));
+            let own_backlog = is_paced.then(|| Backlog::paced(listener.endpoint.is_plain()));
+            let admitter = Admitter {
+                local,
+                listener,
+                backlog: shared_backlog.or(own_backlog),
+                files,
+                stop,
+            };
+            actix_rt::spawn(accept(socket, Rc::new(admitter)));
         });
     }
     Ok(Bound {
@@ -275,57 +287,17 @@ fn limit(ms: u64) -> Duration {
 }
 
 /// Accepts connections and starts their actors.
-async fn accept(
-    socket: StdListener,
-    local: Rc<Local>,
-    stop: CancellationToken,
-    listener: Arc<Listener>,
-    admission: Arc<ConnectLimiter>,
-    files: FileBudget,
-) {
-    let admit = |stream: TcpStream, peer: SocketAddr| {
-        if files.is_reserved(&stream) {
-            local.node().metrics.own.connects_refused_total.inc();
-            crate::warn_limited!(
-                NO_FILES,
-                limit = open_files::allowed(),
-                "closing new connections: the remaining open files are reserved for the node; raise the hard limit (`ulimit -Hn`)"
-            );
-            return;
-        }
-        let local = Rc::clone(&local);
-        let listener = Arc::clone(&listener);
-        let admitted = if local.node().memory_room().admit_socket() {
-            admission.admit(&local.node().metrics.own)
-        } else {
-            admission.refuse_for_memory()
-        };
-        match admitted {
-            Admitted::Now => open(local, listener, stream, peer),
-            Admitted::Later(delayed) => {
-                let stop = stop.clone();
-                actix_rt::spawn(async move {
-                    if delayed.wait(&stop).await {
-                        open(local, listener, stream, peer);
-                    }
-                });
-            }
-            Admitted::Never(Some(refusal)) => {
-                actix_rt::spawn(refuse(refusal, listener, stream, peer));
-            }
-            Admitted::Never(None) => {}
-        }
-    };
+async fn accept(socket: StdListener, admitter: Rc<Admitter>) {
+    let Admitter {
+        local,
+        listener,
+        stop,
+        ..
+    } = &*admitter;
     let run = |socket| {
         socket::accept_loop(socket, stop.clone(), |stream, peer| {
-            admit(stream, peer);
-            async {
-                if listener.is_paced && listener.endpoint.is_plain() {
-                    HandshakePacer::current().wait_after_plain_accept().await;
-                } else if listener.is_paced {
-                    HandshakePacer::current().wait_for_capacity().await;
-                }
-            }
+            admitter.admit(stream, peer);
+            admitter.wait_for_place()
         })
     };
     let node = local.node();
@@ -373,11 +345,8 @@ fn open(local: Rc<Local>, listener: Arc<Listener>, stream: TcpStream, peer: Sock
                     let listener = &endpoint.listener.name;
                     let address = failed.peer.unwrap_or(peer);
                     crate::warn_limited!(HANDSHAKE, %listener, %address, %error, "refused a client");
-                    let cause = error.to_string();
-                    local.node().findings.record(
-                        "",
-                        Incident::refused(RefusalCause::TlsHandshake, &cause, "", clock::wall_ms()),
-                    );
+                    let reason = error.to_string();
+                    record_refusal(local.node(), address, RefusalCause::TlsHandshake, &reason);
                 }
                 None => tracing::debug!(%peer, %error, "a connection ended before MQTT began"),
             },
@@ -385,15 +354,17 @@ fn open(local: Rc<Local>, listener: Arc<Listener>, stream: TcpStream, peer: Sock
     });
 }
 
-/// Performs the handshakes at a low priority, so that the client can be told why it is refused.
-async fn refuse(refusal: Refusal, listener: Arc<Listener>, stream: TcpStream, peer: SocketAddr) {
-    let open = async {
-        // Boxed, so that a refusal that waits for its turn stays small.
-        let mut handshake = Box::pin(listener.endpoint.open_with(stream, peer, &listener.options));
-        let mut ticket = HandshakePacer::current().ticket();
-        Some(ticket.pace(handshake.as_mut()).await.ok()??.transport)
+/// Records a connection that is refused before its CONNECT is read.
+fn record_refusal(node: &ServerContext, peer: SocketAddr, cause: RefusalCause, reason: &str) {
+    let ip = peer.ip().to_canonical().to_string();
+    let attempt = Attempt {
+        client_id: None,
+        is_id_assigned: false,
+        ip: Some(&ip),
+        user_name: None,
+        is_connect: true,
     };
-    refusal.send(open).await;
+    node.refusals().record(attempt, Refused::new(cause, reason));
 }
 
 fn begin(local: Rc<Local>, opened: Opened, options: &ListenerOptions) {

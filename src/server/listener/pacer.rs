@@ -32,8 +32,8 @@ const OTHER_WORK_RATIO: u32 = 3;
 /// One handshake is woken for each such part of a slice. Those that find the slice used up keep
 /// their position.
 const SHORT_STEP: Duration = Duration::from_micros(50);
-/// While this many handshakes wait, new connections stay in the kernel's backlog, where no timeout
-/// of ours runs.
+/// While this many handshakes wait, new connections stay in the listener's `Backlog`, where no
+/// timeout of ours runs.
 const WAITING_MAX: usize = 64;
 /// After this many steps, each further one goes last. A client that sends its handshake in tiny pieces
 /// would otherwise go first in every slice.
@@ -56,8 +56,8 @@ pub(super) struct HandshakePacer {
     /// The steps that the current slice may still run. `None` before the first has ended.
     steps_left: Cell<Option<usize>>,
     window: RefCell<Rc<ConnectWindow>>,
-    /// Plain connections since an accept loop last waited for the window.
-    plain_accepts: Cell<usize>,
+    /// Plain connections since the last one that waited for the window.
+    plain_starts: Cell<usize>,
     /// Whether `run` is running. It is while the slice is used up or a handshake waits.
     is_running: Cell<bool>,
 }
@@ -98,29 +98,37 @@ impl HandshakePacer {
         self.last_ticket.get()
     }
 
-    pub(super) fn has_waiting(&self) -> bool {
+    fn has_waiting(&self) -> bool {
         !self.waiting.borrow().is_empty()
     }
 
-    /// If too many handshakes wait, returns after they have had their turn.
-    pub(super) async fn wait_for_capacity(self: &Rc<Self>) {
-        // Handshakes beyond the limit wait elsewhere, so a higher number would never be reached.
-        let waiting_max = WAITING_MAX.min(super::handshake_limit::share().div_ceil(2));
-        if self.waiting.borrow().len() >= waiting_max {
-            let mut ticket = self.ticket();
-            poll_fn(|cx| ticket.poll_turn(cx)).await;
+    /// Whether a new connection may start now. `is_plain` says that it has no handshake.
+    pub(super) fn try_start(&self, is_plain: bool) -> bool {
+        if !is_plain {
+            // Handshakes beyond the limit wait elsewhere, so a higher number would never be reached.
+            let waiting_max = WAITING_MAX.min(super::handshake_limit::share().div_ceil(2));
+            return self.waiting.borrow().len() < waiting_max;
         }
+        let has_room = self.plain_starts.get() < self.window.borrow().room();
+        self.plain_starts
+            .update(|count| count.saturating_add(has_room.into()));
+        has_room
     }
 
-    /// Follows the accept of a connection without a handshake. Returns when the next may follow.
-    pub(super) async fn wait_after_plain_accept(&self) {
-        let window = self.window();
-        self.plain_accepts.update(|count| count.saturating_add(1));
-        if self.plain_accepts.get() >= window.room() {
-            // The accepted connections enter the window once they have been read.
+    /// Returns when a new connection may start.
+    pub(super) async fn wait_to_start(self: &Rc<Self>, is_plain: bool) {
+        if self.try_start(is_plain) {
+            return;
+        }
+        if is_plain {
+            // The started connections enter the window once they have been read.
             tokio::task::yield_now().await;
-            window.wait_for_room().await;
-            self.plain_accepts.set(0);
+            self.window().wait_for_room().await;
+            self.plain_starts.set(1);
+        } else {
+            // The handshakes that wait now have their turn first.
+            let mut ticket = self.ticket();
+            poll_fn(|cx| ticket.poll_turn(cx)).await;
         }
     }
 

@@ -85,14 +85,14 @@ async fn the_oldest_goes_first_and_silent_or_cancelled_handshakes_delay_nobody()
 }
 
 #[actix_rt::test]
-async fn accepts_wait_during_a_storm_and_nothing_waits_or_runs_after_it() {
+async fn new_connections_wait_during_a_storm_and_nothing_waits_or_runs_after_it() {
     tokio::time::pause();
     let pacer = HandshakePacer::current();
     let storm = storm(4 * WAITING_MAX);
     while pacer.waiting.borrow().len() < 3 * WAITING_MAX {
         yield_now().await;
     }
-    pacer.wait_for_capacity().await;
+    pacer.wait_to_start(false).await;
     assert!(storm.iter().all(JoinHandle::is_finished));
     // The paused clock reaches a timer only when no task is ready.
     tokio::time::sleep(Duration::from_secs(1)).await;
@@ -129,6 +129,9 @@ async fn most_pending(is_plain: bool, has_messages: bool) -> usize {
     let counts = Rc::new((Cell::new(0), Cell::new(0)));
     let mut clients = Vec::new();
     for _ in 0..300 {
+        if is_plain {
+            pacer.wait_to_start(true).await;
+        }
         let handshake = (!is_plain).then(|| spawn_paced(async { compute(STEP) }));
         let (window, counts) = (Rc::clone(&window), Rc::clone(&counts));
         clients.push(actix_rt::spawn(async move {
@@ -142,9 +145,6 @@ async fn most_pending(is_plain: bool, has_messages: bool) -> usize {
             tokio::time::sleep(Duration::from_millis(30)).await;
             pending.set(pending.get() - 1);
         }));
-        if is_plain {
-            pacer.wait_after_plain_accept().await;
-        }
     }
     try_join_all(clients).await.unwrap();
     counts.1.get()

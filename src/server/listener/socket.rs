@@ -95,6 +95,27 @@ impl ReservedPort {
     }
 }
 
+/// Limits the connections that a task accepts or starts in one scheduler pass.
+pub(super) struct PassLimit {
+    left: u128,
+}
+
+impl PassLimit {
+    pub(super) fn new() -> Self {
+        Self { left: PASS_ACCEPTS }
+    }
+
+    /// Counts one connection, after yielding if this pass has had its share.
+    pub(super) async fn take(&mut self) {
+        if self.left == 0 {
+            let began = Instant::now();
+            tokio::task::yield_now().await;
+            self.left = (began.elapsed().as_micros() / ACCEPT_EVERY.as_micros()).max(PASS_ACCEPTS);
+        }
+        self.left -= 1;
+    }
+}
+
 /// Accepts connections and passes each to `handle`, until `stop` is cancelled.
 pub async fn accept_loop<F, Fut>(socket: StdListener, stop: CancellationToken, handle: F)
 where
@@ -108,14 +129,9 @@ where
             return;
         }
     };
-    let mut left = PASS_ACCEPTS;
+    let mut pass = PassLimit::new();
     loop {
-        if left == 0 {
-            let began = Instant::now();
-            tokio::task::yield_now().await;
-            left = (began.elapsed().as_micros() / ACCEPT_EVERY.as_micros()).max(PASS_ACCEPTS);
-        }
-        left -= 1;
+        pass.take().await;
         let accepted = tokio::select! {
             accepted = listener.accept() => accepted,
             () = stop.cancelled() => return,

@@ -182,7 +182,7 @@ pub enum Socket {
 }
 
 impl Socket {
-    fn tcp(&self) -> &TcpStream {
+    pub(super) fn tcp(&self) -> &TcpStream {
         self.stream().tcp()
     }
 

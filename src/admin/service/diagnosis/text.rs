@@ -460,13 +460,22 @@ fn refusal_remedy(cause: RefusalCause) -> &'static str {
         }
         RefusalCause::NodeFull => "Connect to another node, or raise restrictions/max-connections.",
         RefusalCause::MemoryFull => "Run `troupemq cluster status` to see what fills the memory.",
+        RefusalCause::DiskFull => {
+            "Drain the queues, delete abandoned sessions, or enlarge the volumes."
+        }
         RefusalCause::Redirected => {
             "Connect to the server that the broker redirects its clients to."
         }
-        RefusalCause::Unavailable => {
+        RefusalCause::ConnectRate => {
+            "Let the client try again, or raise the listener's connect-overload-protection/connect-rate."
+        }
+        RefusalCause::OpenFiles => "Connect to another node, or raise the limit on open files.",
+        RefusalCause::Banned => "Remove the ban, or wait for its end.",
+        RefusalCause::LoginTimeout => "Make the client answer each AUTH packet at once.",
+        RefusalCause::Unavailable | RefusalCause::LoginOverload => {
             "The broker could not serve the client then. Check the cluster's state, and let the client try again."
         }
-        RefusalCause::Other => {
+        RefusalCause::Credentials | RefusalCause::Other => {
             "Correct the client's CONNECT or its credentials, or the broker's setting that the reason names."
         }
     }

@@ -1,6 +1,7 @@
 //! Tells operators why a login failed. The client learns less, so that it cannot probe for user
 //! names.
 
+use super::refusals::Refused;
 use super::{AuthService, Subject};
 use crate::actor::findings::RefusalCause;
 use crate::auth::Refusal;
@@ -30,7 +31,7 @@ pub(crate) const PREFIX_REQUIRED_BY_PEER: &str =
 pub(crate) const AT_LIMIT: &str = "the node has reached restrictions/max-connections";
 pub(crate) const FOREIGN_SESSION: &str = "the client id has a session of another user";
 
-/// The cause that a named reason stands for. An authenticator's `Refusal` has no field for a cause,
+/// The cause that a named reason stands for. A `Refusal` has no field for a cause,
 /// and nodes up to release 0.3.0 send none. Only the whole reason is compared.
 pub fn cause_of(reason: &str) -> Option<RefusalCause> {
     const BUSY: &str = Refusal::BUSY.reason;
@@ -55,41 +56,50 @@ pub fn cause_of(reason: &str) -> Option<RefusalCause> {
         MOUNT_POINT_FULL => RefusalCause::MountPointFull,
         PREFIX_REQUIRED | PREFIX_REQUIRED_BY_PEER => RefusalCause::PrefixRequired,
         AT_LIMIT => RefusalCause::NodeFull,
-        BUSY => RefusalCause::Unavailable,
+        BUSY => RefusalCause::LoginOverload,
         _ => return None,
     })
 }
 
 impl AuthService {
-    pub(super) fn explain(&self, subject: &Subject, refusal: Refusal) -> &'static str {
+    pub(super) fn explain(&self, subject: &Subject, refusal: Refusal) -> Refused<'static> {
+        let refused = Refused::of(refusal);
         let Some(name) = subject
             .user_name
             .as_ref()
             .filter(|_| refusal == Refusal::CREDENTIALS && !subject.has_token)
         else {
-            return refusal.reason;
+            return refused;
         };
         let has_other_users = self.has_password_files
             || self.remotes.len() > usize::from(self.access_replica.is_some());
-        match self.built_in().and_then(|users| users.user(name)) {
-            Some(record) if !UserRecord::decode(&record).is_enabled => DISABLED_USER,
+        let wrong_password = (RefusalCause::WrongPassword, WRONG_PASSWORD);
+        let (cause, explanation) = match self.built_in().and_then(|users| users.user(name)) {
+            Some(record) if !UserRecord::decode(&record).is_enabled => {
+                (RefusalCause::DisabledUser, DISABLED_USER)
+            }
             Some(record)
                 if subject.mechanism.is_some_and(|it| {
                     hashes::verifier(UserRecord::decode(&record).hashes, it).is_none()
                 }) =>
             {
-                NO_VERIFIER
+                (RefusalCause::NoVerifier, NO_VERIFIER)
             }
-            Some(_) => WRONG_PASSWORD,
+            Some(_) => wrong_password,
             None if self
                 .rbac
                 .as_ref()
                 .is_some_and(|rbac| rbac.roles_of(name).is_some()) =>
             {
-                WRONG_PASSWORD
+                wrong_password
             }
-            None if has_other_users => WRONG_PASSWORD_OR_USER,
-            None => UNKNOWN_USER,
+            None if has_other_users => (RefusalCause::WrongPasswordOrUser, WRONG_PASSWORD_OR_USER),
+            None => (RefusalCause::UnknownUser, UNKNOWN_USER),
+        };
+        Refused {
+            cause,
+            explanation,
+            ..refused
         }
     }
 }

@@ -15,6 +15,7 @@ pub mod jwt_reload;
 mod pool;
 #[doc(hidden)]
 pub mod queue;
+pub(crate) mod refusals;
 pub mod remote;
 #[doc(hidden)]
 pub mod remote_logins;
@@ -36,7 +37,7 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use crate::actor::findings::{Findings, Incident, Kind};
+use crate::actor::findings::{Findings, RefusalCause};
 use crate::actor::mailbox::clock;
 use crate::actor::mailbox::messages::{ClientItem, ClientMailbox};
 use crate::auth::built_in::{BuiltInUsers, UserRecord};
@@ -50,13 +51,14 @@ use crate::mqtt::ReasonCode;
 use crate::replica::access::AccessChanges;
 use crate::session::mount::split_key;
 use crate::telemetry::RateLimited;
-use crate::telemetry::event_log::{ClientInfo, Event, EventLog};
+use crate::telemetry::event_log::EventLog;
 use crate::telemetry::metrics::Metrics;
 use crate::telemetry::native_metrics::LoginFailure;
 
 use built_in::AccessReplica;
 use pool::Pool;
 use queue::network;
+use refusals::{Attempt, Recorder, Refused};
 use remote::{RemoteAnswer, RemoteAuthenticator};
 use remote_logins::{RemoteLogin, RemoteLogins};
 use watchers::Watchers;
@@ -67,8 +69,6 @@ const IN_PROGRESS_MAX: usize = 10_000;
 const NAME_CHARS_MAX: usize = 100;
 /// Random bytes in the server's part of a nonce.
 const NONCE_LEN: usize = 18;
-/// A client that closes only its sending side still gets a verdict that is ready within this time.
-const HALF_CLOSE_GRACE: Duration = Duration::from_millis(250);
 
 static FAILED: RateLimited = RateLimited::new(Duration::from_secs(5));
 
@@ -111,7 +111,6 @@ pub struct Login {
     service: Arc<AuthService>,
     exchange: Option<Exchange>,
     subject: Subject,
-    grace: Option<Pin<Box<tokio::time::Sleep>>>,
     /// Passes to the first step.
     permit: Option<Permit>,
 }
@@ -128,6 +127,8 @@ struct Subject {
     address: Option<bytestring::ByteString>,
     client_id: bytestring::ByteString,
     is_id_assigned: bool,
+    /// See `Attempt::is_connect`.
+    is_connect: bool,
     user_name: Option<bytestring::ByteString>,
     /// What the login counts towards the byte limit of the pool's queue.
     credential_bytes: usize,
@@ -476,6 +477,7 @@ impl AuthService {
             address: address.map(|address| address.to_canonical().to_string().into()),
             client_id: request.client_id.clone(),
             is_id_assigned: false,
+            is_connect: false,
             user_name: user_name.cloned(),
             credential_bytes: credential_bytes(request),
             address_key: self.keys.hash_one(network),
@@ -493,7 +495,6 @@ impl AuthService {
             service: Arc::clone(self),
             exchange: None,
             subject,
-            grace: None,
             permit: Some(Permit(Arc::clone(self))),
         })
     }
@@ -503,51 +504,30 @@ impl AuthService {
         !self.chain.user_name_is_secret() && !is_token(user_name)
     }
 
-    /// Writes a failure to the event log, without credentials.
-    fn record(&self, subject: &Subject, reason: &str) {
-        if self.events.is_on() {
-            let client = ClientInfo {
-                client_id: Some(&subject.client_id),
-                ip: subject.address.as_deref(),
-            };
-            self.events.record(&Event::LoginFailed {
-                who: client,
-                user_name: subject.user_name.as_deref(),
-                reason,
-            });
-        }
-    }
-
-    fn note_refusal(&self, subject: &Subject, cause: &str) {
-        let user = subject.user_name.as_deref().unwrap_or_default();
-        let client_id: &str = if subject.is_id_assigned {
-            ""
-        } else {
-            &subject.client_id
+    fn record(&self, subject: &Subject, refused: Refused<'_>) {
+        let recorder = Recorder {
+            metrics: &self.metrics,
+            events: &self.events,
+            findings: &self.findings,
         };
-        self.findings.record(
-            client_id,
-            Incident::new(Kind::RefusedConnect, cause, user, clock::wall_ms()),
-        );
+        let attempt = Attempt {
+            client_id: Some(&subject.client_id),
+            is_id_assigned: subject.is_id_assigned,
+            ip: subject.address.as_deref(),
+            user_name: subject.user_name.as_deref(),
+            is_connect: subject.is_connect,
+        };
+        recorder.record(attempt, refused);
     }
 
     /// Records a refusal, and returns how long to delay the response.
     fn refused(&self, subject: &Subject, refusal: Refusal) -> Duration {
-        self.metrics
-            .own
-            .login_failed(LoginFailure::of(refusal.code));
-        self.note_refusal(subject, self.explain(subject, refusal));
+        let refused = self.explain(subject, refusal);
+        self.record(subject, refused.counted_as(LoginFailure::of(refusal.code)));
         // Neither is the client's fault.
         if refusal == Refusal::BUSY || refusal == Refusal::UNAVAILABLE {
             return Duration::ZERO;
         }
-        self.record(subject, refusal.reason);
-        log_refusal(
-            subject.address.as_deref(),
-            &subject.client_id,
-            subject.user_name.as_deref(),
-            refusal.reason,
-        );
         // An attempt that was blocked without a check does not count against the user again.
         let user = subject
             .user_key
@@ -572,9 +552,10 @@ impl Login {
         self.subject.remote_login.as_ref()?.get().cloned()
     }
 
-    /// Lists a refusal under no client id, because each attempt of this client gets another one.
-    pub(crate) fn mark_id_as_assigned(&mut self) {
-        self.subject.is_id_assigned = true;
+    /// Makes a refusal count as that of an MQTT connect.
+    pub(crate) fn mark_as_connect(&mut self, is_id_assigned: bool) {
+        self.subject.is_connect = true;
+        self.subject.is_id_assigned = is_id_assigned;
     }
 
     /// Starts to authenticate a CONNECT or a re-authentication.
@@ -620,16 +601,6 @@ impl Login {
         step(&self.service, &self.subject, answer).into_reply()
     }
 
-    /// Whether the end of the client's stream now means that it has given up. Wakes the task when
-    /// it does.
-    pub(crate) fn is_past_grace(&mut self, cx: &mut std::task::Context<'_>) -> bool {
-        self.grace
-            .get_or_insert_with(|| Box::pin(tokio::time::sleep(HALF_CLOSE_GRACE)))
-            .as_mut()
-            .poll(cx)
-            .is_ready()
-    }
-
     /// Stores the exchange state for the client's next step.
     pub fn keep(&mut self, exchange: Exchange) {
         self.exchange = Some(exchange);
@@ -637,15 +608,12 @@ impl Login {
 
     /// Records that the authentication timed out. It failed only if it was the client's turn.
     pub fn timed_out(&self) {
-        if self.exchange.is_none() {
-            self.service
-                .note_refusal(&self.subject, Refusal::BUSY.reason);
-            return self.service.metrics.own.login_failed(LoginFailure::Busy);
-        }
-        self.service.metrics.own.login_failed(LoginFailure::Timeout);
-        let reason = "authentication took too long";
-        self.service.record(&self.subject, reason);
-        self.service.note_refusal(&self.subject, reason);
+        let refused = match self.exchange {
+            None => Refused::of(Refusal::BUSY).counted_as(LoginFailure::Busy),
+            Some(_) => Refused::new(RefusalCause::LoginTimeout, "authentication took too long")
+                .counted_as(LoginFailure::Timeout),
+        };
+        self.service.record(&self.subject, refused);
     }
 
     pub fn client_id(&self) -> &bytestring::ByteString {

@@ -3,17 +3,17 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::actor::auth::explain::cause_of;
+use crate::actor::auth::refusals::Refused;
 use crate::actor::findings::{Incident, Kind, RefusalCause};
 use crate::actor::worker::inspection::{ClientRequest, ClientView};
 use crate::mqtt::codec::{self, DecodeError};
-use crate::mqtt::{Packet, PublishRefusal, QoS};
-use crate::session::mount::split_key;
-use crate::session::{Effect, Fault, FaultKind, Reports};
+use crate::mqtt::{PublishRefusal, QoS, ReasonCode};
+use crate::session::{Fault, FaultKind, Reports};
 use crate::telemetry::RateLimited;
+use crate::telemetry::native_metrics::LoginFailure;
 
 use super::Client;
-use super::assigned_id::is_assigned;
+use super::connect::Who;
 
 /// A flood of denials must not rotate all other lines out of `event.log`.
 static DENIAL_LINES: RateLimited = RateLimited::with_burst(Duration::from_millis(10), 10_000);
@@ -40,66 +40,8 @@ const PACKET_TYPES: [&str; 16] = [
 
 impl Client {
     pub(super) fn note_finding(&self, client_id: &str, kind: Kind, cause: &str, subject: &str) {
-        self.note_incident(
-            client_id,
-            Incident::new(kind, cause, subject, self.now.wall_ms),
-        );
-    }
-
-    pub(super) fn note_refused(
-        &self,
-        client_id: &str,
-        cause: RefusalCause,
-        reason: &str,
-        user: &str,
-    ) {
-        self.note_incident(
-            client_id,
-            Incident::refused(cause, reason, user, self.now.wall_ms),
-        );
-    }
-
-    fn note_incident(&self, client_id: &str, incident: Incident<'_>) {
-        // A refused client never learns its assigned id, and gets another one at each attempt.
-        let is_refused =
-            matches!(incident.kind, Kind::RefusedConnect | Kind::Banned) && self.identity.is_none();
-        let client_id = if is_refused && is_assigned(split_key(client_id).1, self.connection) {
-            ""
-        } else {
-            client_id
-        };
+        let incident = Incident::new(kind, cause, subject, self.now.wall_ms);
         self.local.node().findings.record(client_id, incident);
-    }
-
-    /// Records the refusal, if the machine has just closed a connection that was never accepted.
-    pub(super) fn note_if_refused(&mut self, client_id: &str) {
-        if !self.machine.is_closed() {
-            return;
-        }
-        if let Some(fault) = self
-            .machine
-            .take_reports()
-            .and_then(|reports| reports.fault)
-        {
-            return self.note_refused(client_id, RefusalCause::of_fault(&fault), &fault.text, "");
-        }
-        let refusal = self.effects.iter().find_map(|effect| match effect {
-            Effect::Send(Packet::Connack(connack)) => {
-                let code = connack.reason_code;
-                let reason = connack
-                    .properties
-                    .reason_string
-                    .as_deref()
-                    .unwrap_or(code.name());
-                Some((
-                    cause_of(reason).unwrap_or(RefusalCause::of_code(code)),
-                    reason,
-                ))
-            }
-            _ => None,
-        });
-        let (cause, reason) = refusal.unwrap_or((RefusalCause::Other, "the CONNECT is invalid"));
-        self.note_refused(client_id, cause, reason, "");
     }
 
     /// Records a finding of this connection. Before its login has ended, every finding is a refused
@@ -113,8 +55,8 @@ impl Client {
                 .as_deref()
                 .filter(|_| kind == Kind::Revoked);
             self.note_finding(identity.client(), kind, cause, user.unwrap_or_default());
-        } else if let Some(login) = self.connecting.login() {
-            self.note_refused(login.client_id(), before_login(kind), cause, "");
+        } else if self.machine.protocol().is_some() {
+            self.record_own_refusal(Refused::new(before_login(kind), cause));
         }
     }
 
@@ -129,8 +71,22 @@ impl Client {
             ..
         }: Reports,
     ) {
-        if let Some(Fault { kind, text, .. }) = fault {
+        if let Some(Fault {
+            kind, text, code, ..
+        }) = fault
+        {
             match kind {
+                // AUTH names another method than CONNECT did.
+                FaultKind::Protocol if code == ReasonCode::BadAuthenticationMethod => {
+                    let reason = "authentication method is not the one of CONNECT";
+                    let refused = Refused::new(RefusalCause::AuthenticationMethod, reason);
+                    self.record_own_refusal(
+                        refused.counted_as(LoginFailure::BadAuthenticationMethod),
+                    );
+                    if self.identity.is_some() {
+                        self.note_own(Kind::ClosedForProtocolError, &text);
+                    }
+                }
                 FaultKind::KeepAlive => {
                     let seconds = self
                         .local
@@ -217,7 +173,7 @@ impl Client {
                 DecodeError::UnsupportedProtocolVersion { .. } => RefusalCause::ProtocolVersion,
                 _ => before_login(kind),
             };
-            self.note_refused(&client_id, cause, &rule, "");
+            self.record_refusal(Who::client(&client_id), Refused::new(cause, &rule));
         }
     }
 

@@ -96,6 +96,7 @@ impl Client {
 
     /// Handles the results that have arrived since the last turn. They may allow this turn to read.
     fn drive_earlier_requests(&mut self, ctx: &mut Context<Self>, cx: &mut TaskContext<'_>) {
+        self.end_if_abandoned(ctx, cx);
         self.poll_deferred(ctx, cx);
         self.poll_held(ctx, cx);
         self.close_if_broken(ctx);
@@ -119,9 +120,9 @@ impl Client {
         self.poll_held(ctx, cx);
         self.finish_takeover_flush(delays_flush, ctx);
         let was_busy = self.holds_messages() && self.is_busy_storing();
+        self.end_if_abandoned(ctx, cx);
         self.poll_deferred(ctx, cx);
         let unblocks_held = was_busy && !self.is_busy_storing();
-        self.end_abandoned_login(ctx, cx);
         teardown.limit_owed_acks(self, ctx);
         let unblocks_flush = (is_unfinished && self.machine.is_closed())
             || (had_unanswered && !self.has_unanswered());

@@ -16,6 +16,7 @@ pub mod packet_tap;
 pub(crate) mod peer_streams;
 pub mod prevented;
 pub(crate) mod recent_wills;
+mod refusals;
 mod removals;
 pub mod render;
 pub mod resources;

@@ -1,76 +1,36 @@
-//! Why a connect was refused, as a type that the diagnosis of a client chooses its advice by.
+//! The causes of the refusals that the session machine decides.
 
-use serde::{Deserialize, Serialize};
-
+use super::RefusalCause;
 use crate::mqtt::ReasonCode;
 use crate::session::{Fault, FaultKind};
 
-/// It is exhaustive, so that a new cause cannot be left without advice. Nodes send each other the
-/// names of the variants.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum RefusalCause {
-    WrongPassword,
-    UnknownUser,
-    DisabledUser,
-    WrongPasswordOrUser,
-    NoVerifier,
-    AuthenticationMethod,
-    AuthenticationUnavailable,
-    TooManyFailures,
-    RevokedCertificate,
-    TlsHandshake,
-    ForeignSession,
-    EmptyClientId,
-    ProtocolVersion,
-    /// A packet broke a rule of MQTT.
-    Protocol,
-    Limit,
-    WillQos,
-    WillRetain,
-    WillTopic,
-    WillDenied,
-    WillDeniedByService,
-    AuthorizationUnavailable,
-    InvalidMountPoint,
-    NoMountPoint,
-    MountPointFull,
-    PrefixRequired,
-    NodeFull,
-    MemoryFull,
-    Redirected,
-    /// The broker could not serve the client.
-    Unavailable,
-    /// An authenticator's own reason, or a cause that only a node of another release knows.
-    #[serde(other)]
-    Other,
+/// For a connection that the session machine ended before it was accepted. Until then, the only
+/// message is the Will.
+pub(crate) fn cause_of_fault(fault: &Fault) -> RefusalCause {
+    match (fault.kind, fault.code) {
+        (_, ReasonCode::QoSNotSupported) => RefusalCause::WillQos,
+        (_, ReasonCode::RetainNotSupported) => RefusalCause::WillRetain,
+        (_, ReasonCode::TopicNameInvalid) => RefusalCause::WillTopic,
+        (_, ReasonCode::UnsupportedProtocolVersion) => RefusalCause::ProtocolVersion,
+        (_, ReasonCode::BadAuthenticationMethod) => RefusalCause::AuthenticationMethod,
+        (_, ReasonCode::ServerMoved) => RefusalCause::Redirected,
+        (FaultKind::Protocol, ReasonCode::ClientIdentifierNotValid) => RefusalCause::EmptyClientId,
+        (FaultKind::Protocol, _) => RefusalCause::Protocol,
+        (FaultKind::Limit, _) => RefusalCause::Limit,
+        (FaultKind::Permission, _) => RefusalCause::WillDenied,
+        (FaultKind::Unavailable, _) => RefusalCause::Unavailable,
+        (FaultKind::Login | FaultKind::KeepAlive, _) => RefusalCause::Other,
+    }
 }
 
-impl RefusalCause {
-    /// For a connection that the session machine ended before it was accepted. Until then, the
-    /// only message is the Will.
-    pub(crate) fn of_fault(fault: &Fault) -> Self {
-        match (fault.kind, fault.code) {
-            (_, ReasonCode::QoSNotSupported) => Self::WillQos,
-            (_, ReasonCode::RetainNotSupported) => Self::WillRetain,
-            (_, ReasonCode::TopicNameInvalid) => Self::WillTopic,
-            (_, ReasonCode::UnsupportedProtocolVersion) => Self::ProtocolVersion,
-            (_, ReasonCode::ServerMoved) => Self::Redirected,
-            (FaultKind::Protocol, ReasonCode::ClientIdentifierNotValid) => Self::EmptyClientId,
-            (FaultKind::Protocol, _) => Self::Protocol,
-            (FaultKind::Limit, _) => Self::Limit,
-            (FaultKind::Permission, _) => Self::WillDenied,
-            (FaultKind::Unavailable, _) => Self::Unavailable,
-            (FaultKind::Login | FaultKind::KeepAlive, _) => Self::Other,
-        }
-    }
-
-    /// For a CONNACK whose reason is not one of the named ones.
-    pub(crate) fn of_code(code: ReasonCode) -> Self {
-        match code {
-            ReasonCode::ServerBusy | ReasonCode::ServerUnavailable => Self::Unavailable,
-            ReasonCode::ServerMoved | ReasonCode::UseAnotherServer => Self::Redirected,
-            ReasonCode::QuotaExceeded => Self::Limit,
-            _ => Self::Other,
-        }
+/// For a refusal of which only the code of its CONNACK is known.
+pub(crate) fn cause_of_code(code: ReasonCode) -> RefusalCause {
+    match code {
+        ReasonCode::NotAuthorized | ReasonCode::BadUserNameOrPassword => RefusalCause::Credentials,
+        ReasonCode::BadAuthenticationMethod => RefusalCause::AuthenticationMethod,
+        ReasonCode::ServerBusy | ReasonCode::ServerUnavailable => RefusalCause::Unavailable,
+        ReasonCode::ServerMoved | ReasonCode::UseAnotherServer => RefusalCause::Redirected,
+        ReasonCode::QuotaExceeded => RefusalCause::Limit,
+        _ => RefusalCause::Other,
     }
 }

@@ -2,7 +2,7 @@
 //! connect storm in the shards' logs.
 //!
 //! The limit is a congestion window. It grows while connects are committed in time, and shrinks
-//! when they are late. While it is full, the listeners accept no connection and run no handshake.
+//! when they are late. While it is full, the listeners start no connection and run no handshake.
 //!
 //! A connect counts only from its login until its outcome, so a client that is slow or has no login
 //! takes no part of the window.
@@ -25,7 +25,7 @@ const DECREASE: usize = 2;
 /// After a pause of this length, `SIZE_MIN` more connects may begin. So a stalled shard cannot keep
 /// clients out.
 const PAUSE_MAX: Duration = Duration::from_millis(100);
-/// A storm has ended after this long without a connect, or without a pause.
+/// A storm has ended after this long without a connect.
 const STORM_GAP: Duration = Duration::from_secs(1);
 
 /// The window of one arbiter.
@@ -37,7 +37,6 @@ pub(crate) struct ConnectWindow {
     /// The shortest time that a connect of this storm took.
     fastest: Cell<Option<Duration>>,
     last_connect: Cell<Option<Instant>>,
-    last_pause: Cell<Option<Instant>>,
     changed: Notify,
 }
 
@@ -81,7 +80,6 @@ impl ConnectWindow {
     /// Returns the room, which is at least 1.
     pub(crate) async fn wait_for_room(&self) -> usize {
         if self.room() == 0 {
-            self.last_pause.set(Some(Instant::now()));
             let has_room = async {
                 while self.room() == 0 {
                     self.changed.notified().await;
@@ -93,11 +91,6 @@ impl ConnectWindow {
             }
         }
         self.room()
-    }
-
-    /// Whether new connections may have waited for the window.
-    pub(crate) fn has_paused_recently(&self) -> bool {
-        is_recent(self.last_pause.get())
     }
 
     fn end(&self, took: Duration, is_committed: bool) {

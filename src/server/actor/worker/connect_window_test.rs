@@ -62,11 +62,9 @@ async fn connects_that_never_end_keep_nobody_out() {
     }
     let pauses = began.elapsed().as_millis() / PAUSE_MAX.as_millis();
     assert_eq!(pauses, 20);
-    assert!(window.has_paused_recently());
     tokio::time::sleep(STORM_GAP).await;
     stalled.clear();
     assert_eq!(window.room(), SIZE_MIN);
-    assert!(!window.has_paused_recently());
 }
 
 #[actix_rt::test]

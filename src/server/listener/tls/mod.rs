@@ -18,9 +18,9 @@ use tokio_rustls::rustls::ServerConfig;
 use tokio_rustls::server::{StartHandshake, TlsStream};
 
 use super::connection::with_timeout;
+use super::departure::is_closed;
 use super::handshake_limit::{HANDSHAKES_MAX, HandshakeLimit};
-use super::pacer::HandshakePacer;
-use super::stream::{PrefixedStream, is_closed_by_peer};
+use super::stream::PrefixedStream;
 use crate::actor::mailbox::transport::PeerCertificate;
 use resumption::NodeTickets;
 
@@ -89,7 +89,7 @@ impl Acceptor {
         let permit = HANDSHAKES.with(HandshakeLimit::clone).acquire().await?;
         // In a long storm, clients give up while they wait. Their handshakes would take the time of
         // those that remain.
-        if HandshakePacer::current().has_waiting() && is_closed_by_peer(stream.tcp()) {
+        if is_closed(stream.tcp()) {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
         let config = Arc::clone(&self.config.read());

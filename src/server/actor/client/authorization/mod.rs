@@ -37,8 +37,6 @@ impl fmt::Debug for Extras {
 struct Authorization {
     subject: Arc<Subject>,
     watch: Watch,
-    /// When the login was accepted, in monotonic ms.
-    since_ms: u64,
     questions: questions::Questions,
     reviews: review::Reviews,
     grants: grants::Grants,
@@ -58,12 +56,10 @@ impl Client {
             authorization.subject = subject;
         } else if let Some(authorizer) = self.local.node().authorizer() {
             let watch = authorizer.watch(Arc::clone(&subject));
-            let since_ms = self.now.mono_ms;
             let (questions, reviews, grants, suspension) = Default::default();
             let authorization = Authorization {
                 subject,
                 watch,
-                since_ms,
                 questions,
                 reviews,
                 grants,
@@ -79,7 +75,7 @@ impl Client {
 
     /// The session key of a client that the service decides about. It is known before the
     /// registration.
-    fn subject_key(&self) -> Option<ByteString> {
+    pub(super) fn subject_key(&self) -> Option<ByteString> {
         self.subject()
             .map(|subject| self.principal.session_key(&subject.client_id))
     }

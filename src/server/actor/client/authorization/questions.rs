@@ -17,10 +17,11 @@ use crate::actor::auth::authorizer::{Action, Question, ServiceAnswer};
 use crate::actor::auth::explain::{
     AUTHORIZATION_UNAVAILABLE, WILL_DENIED_BY_SERVICE, WILL_NOT_AUTHORIZED,
 };
+use crate::actor::auth::refusals::Refused;
 use crate::actor::client::Client;
-use crate::actor::findings::Kind;
+use crate::actor::findings::{RefusalCause, cause_of_fault};
 use crate::actor::mailbox::byte_budget::Charge;
-use crate::session::Ticket;
+use crate::session::{FaultKind, Ticket};
 use crate::telemetry::native_metrics::LoginFailure;
 
 /// After this time of a takeover flush or a drain, a DISCONNECT passes the packets that wait. Both
@@ -113,9 +114,10 @@ impl Client {
         if question.action == Action::Subscribe {
             self.note_grant(question, answer);
         }
+        let was_open = !self.machine.is_closed();
         self.machine
             .handle_answer(ticket, answer, self.now, &mut self.effects);
-        if self.identity.is_none() && self.machine.is_closed() {
+        if was_open && self.identity.is_none() && self.machine.is_closed() {
             return self.record_refused_will(answer);
         }
         if answer == ServiceAnswer::Unavailable
@@ -127,27 +129,27 @@ impl Client {
         self.charge_cache();
     }
 
-    fn record_refused_will(&self, answer: ServiceAnswer) {
-        let Some((subject, key)) = self.subject().zip(self.subject_key()) else {
-            return;
-        };
-        let (cause, reason) = match answer {
-            ServiceAnswer::Unavailable => (LoginFailure::Busy, AUTHORIZATION_UNAVAILABLE),
-            ServiceAnswer::Deny | ServiceAnswer::Rejected => {
-                (LoginFailure::Will, WILL_DENIED_BY_SERVICE)
+    fn record_refused_will(&mut self, answer: ServiceAnswer) {
+        let fault = self.take_fault();
+        let refused = match (answer, &fault) {
+            (ServiceAnswer::Unavailable, _) => Refused::new(
+                RefusalCause::AuthorizationUnavailable,
+                AUTHORIZATION_UNAVAILABLE,
+            )
+            .counted_as(LoginFailure::Busy),
+            (ServiceAnswer::Deny | ServiceAnswer::Rejected, _) => {
+                Refused::new(RefusalCause::WillDeniedByService, WILL_DENIED_BY_SERVICE)
+                    .counted_as(LoginFailure::Will)
             }
-            ServiceAnswer::Allow | ServiceAnswer::Ignore => {
-                (LoginFailure::Will, WILL_NOT_AUTHORIZED)
+            (_, Some(fault)) if fault.kind != FaultKind::Permission => {
+                Refused::new(cause_of_fault(fault), &fault.text).counted_as(LoginFailure::Will)
+            }
+            (ServiceAnswer::Allow | ServiceAnswer::Ignore, _) => {
+                Refused::new(RefusalCause::WillDenied, WILL_NOT_AUTHORIZED)
+                    .counted_as(LoginFailure::Will)
             }
         };
-        let user_name = subject.user_name.as_deref();
-        self.record_refusal(&key, subject.address.as_deref(), user_name, cause, reason);
-        self.note_finding(
-            &key,
-            Kind::RefusedConnect,
-            reason,
-            user_name.unwrap_or_default(),
-        );
+        self.record_own_refusal(refused);
     }
 
     /// While the node's budget for answers is exceeded, a connection that has more than an equal

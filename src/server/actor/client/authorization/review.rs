@@ -21,9 +21,10 @@ use crate::actor::auth::authorizer::{
     Authorizer, Question, RETRY_INTERVAL, Replies, ServiceAnswer, Subject,
 };
 use crate::actor::auth::explain::AUTHORIZATION_UNAVAILABLE;
+use crate::actor::auth::refusals::Refused;
 use crate::actor::client::{Client, reauthorize};
-use crate::actor::findings::Kind;
-use crate::auth::{Principal, Refusal};
+use crate::actor::findings::{Kind, RefusalCause};
+use crate::auth::Principal;
 use crate::mqtt::{Delivery, QoS, ReasonCode, Source, SubscriptionFilter, topic_filter};
 use crate::replica::session::StoredSession;
 use crate::session::authorization::Decision;
@@ -40,8 +41,6 @@ const SLOW_FAILURE: Duration = Duration::from_millis(250);
 const DENIED_BYTES_MAX: usize = 64 * 1024;
 /// The pause between the reviews of a suspension grows to this multiple of `RETRY_INTERVAL`.
 const BACKOFF_MAX: u32 = 12;
-/// A client that has closed its connection after a longer wait for CONNACK has given up.
-const HALF_CLOSE_GRACE_MS: u64 = 250;
 
 #[derive(Default)]
 pub(super) struct Reviews {
@@ -204,22 +203,13 @@ impl Client {
     }
 
     fn reviewed_at_connect(&mut self, reviewed: Reviewed, registration: Registration) {
-        let has_waited = self
-            .authorization()
-            .is_some_and(|it| self.now.mono_ms > it.since_ms + HALF_CLOSE_GRACE_MS);
-        if has_waited && self.reader.is_empty() && self.transport.is_closed_by_peer() {
-            // This CONNECT must not take over the connection that the client has by now.
-            self.machine.registration_unknown(&mut self.effects);
-        }
         if self.machine.is_closed() {
             return;
         }
         if !reviewed.unanswered.is_empty() {
-            let refusal = Refusal {
-                code: ReasonCode::ServerUnavailable,
-                reason: AUTHORIZATION_UNAVAILABLE,
-            };
-            return self.refuse_with(&registration, refusal);
+            let cause = RefusalCause::AuthorizationUnavailable;
+            let refused = Refused::new(cause, AUTHORIZATION_UNAVAILABLE);
+            return self.refuse_for_now(&registration, ReasonCode::ServerUnavailable, refused);
         }
         for filter in &reviewed.rejected {
             let cause = "the subscription is suspended after a 4xx status";

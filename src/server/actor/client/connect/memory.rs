@@ -1,5 +1,6 @@
 //! Charges the memory of the session that a CONNECT creates or resumes.
 
+use crate::actor::auth::refusals::Refused;
 use crate::actor::client::Client;
 use crate::actor::findings::RefusalCause;
 use crate::actor::flow::disk_budget::Charge;
@@ -9,6 +10,8 @@ use crate::actor::memory::state::{MemoryStatus, Need};
 use crate::mqtt::{ProtocolVersion, ReasonCode};
 use crate::replica::footprint::{message_bytes, session_bytes};
 use crate::session::Registration;
+
+use super::Who;
 
 /// A replaced worker usually has a new client id.
 const NEW_SESSION_REFUSAL: &str = "the cluster's memory is full; delete abandoned sessions or \
@@ -55,9 +58,15 @@ impl Client {
             } else {
                 ReasonCode::ServerUnavailable
             };
-            self.machine
-                .disconnect(code, reason, false, self.now, &mut self.effects);
-            self.note_refused(identity.client(), RefusalCause::MemoryFull, reason, "");
+            let cause = match lack {
+                Lack::Disk => RefusalCause::DiskFull,
+                Lack::ItemMemory | Lack::MessageMemory => RefusalCause::MemoryFull,
+            };
+            self.refuse(
+                Who::client(identity.client()),
+                code,
+                Refused::new(cause, reason),
+            );
         }
         charge.ok()
     }

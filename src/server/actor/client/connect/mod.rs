@@ -2,19 +2,21 @@
 //!
 //! 1. `login` handles `Effect::Authenticate`. It checks the connection limit, the bans and the
 //!    credentials. `scope` then adds the mount point and the authorization service.
-//! 2. `startup` handles `Effect::Register`. It holds the CONNECT while the node starts. `abandoned`
-//!    ignores it if its client gave up in a storm.
+//! 2. `startup` handles `Effect::Register`. It holds the CONNECT while the node starts.
 //! 3. `register` refuses the CONNECT for any other reason (`refuse_connect`), or builds its
 //!    command. An authorization service is first asked about the subscriptions that it would
 //!    resume, and `memory` charges the session.
 //! 4. `takeover` has the client's old connection read to its end, and submits the command.
 //! 5. `registering` awaits the outcome, and undoes the registration if the client has gone.
 //! 6. `register` passes the outcome to the machine, which sends CONNACK, and starts the deliveries.
+//!
+//! At any step, `abandoned` ends a CONNECT whose client has left, and `refusal` records a refusal.
 
 mod abandoned;
 mod address_text;
 mod login;
 mod memory;
+mod refusal;
 mod register;
 pub(super) mod registering;
 mod scope;
@@ -25,6 +27,7 @@ mod will_login;
 use crate::actor::auth::Login;
 
 pub(super) use login::unrestricted;
+pub(super) use refusal::Who;
 
 pub(super) const TOO_MANY_LEVELS: &str =
     "the topic has more levels than restrictions/per-client/max-topic-levels allows";

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use actix::Context;
 
-use crate::actor::auth::explain::{AT_LIMIT, cause_of};
+use crate::actor::auth::explain::{AT_LIMIT, FOREIGN_SESSION};
+use crate::actor::auth::refusals::Refused;
 use crate::actor::client::{Client, reauthorize};
-use crate::actor::findings::RefusalCause;
+use crate::actor::findings::{RefusalCause, cause_of_code};
 use crate::actor::mailbox::clock;
 use crate::actor::mailbox::messages::{Grant, Identity};
-use crate::auth::Refusal;
 use crate::cluster::Cluster;
 use crate::mqtt::ReasonCode;
 use crate::replica::ConnectCommand;
@@ -22,7 +22,7 @@ use crate::telemetry::RateLimited;
 use crate::telemetry::native_metrics::LoginFailure;
 
 use super::registering::{Claim, NotRegistered, Registering};
-use super::{TOO_MANY_LEVELS, address_text, takeover};
+use super::{TOO_MANY_LEVELS, Who, address_text, takeover};
 
 static NEAR_LIMIT: RateLimited = RateLimited::new(Duration::from_secs(10));
 
@@ -36,7 +36,7 @@ impl Client {
         }
         let admitted = match self.admit_tenant(&registration) {
             Ok(admitted) => admitted,
-            Err(refusal) => return self.refuse_with(&registration, refusal),
+            Err((code, refused)) => return self.refuse_for_now(&registration, code, refused),
         };
         let node = self.local.node();
         let checks_owner = self.rules().ownership.is_enabled && node.auth_service().is_some();
@@ -97,18 +97,7 @@ impl Client {
     /// Refuses the CONNECT, and returns true, if this node has a reason that does not depend on the
     /// stored session.
     fn refuse_connect(&mut self, registration: &mut Registration) -> bool {
-        if self.refuse_deep_will(registration) {
-            return true;
-        }
-        if let Some(code) = self.refuse_at_limit() {
-            self.machine
-                .disconnect(code, AT_LIMIT, false, self.now, &mut self.effects);
-            self.note_refused(
-                &registration.client_id,
-                RefusalCause::NodeFull,
-                AT_LIMIT,
-                "",
-            );
+        if self.refuse_deep_will(registration) || self.refuse_at_limit(&registration.client_id) {
             return true;
         }
         let refusal = self
@@ -135,28 +124,22 @@ impl Client {
             .limits
             .has_too_many_levels(stripped.as_deref().unwrap_or(&will.message.topic));
         if is_deep {
-            self.machine.disconnect(
+            self.refuse(
+                Who::client(&registration.client_id),
                 ReasonCode::TopicNameInvalid,
-                TOO_MANY_LEVELS,
-                false,
-                self.now,
-                &mut self.effects,
-            );
-            self.note_refused(
-                &registration.client_id,
-                RefusalCause::WillTopic,
-                TOO_MANY_LEVELS,
-                "",
+                Refused::new(RefusalCause::WillTopic, TOO_MANY_LEVELS),
             );
         }
         is_deep
     }
 
-    /// Enforces `restrictions/max-connections`: refuses with 0x97 above the limit, and warns from
-    /// 90 % of it.
-    pub(super) fn refuse_at_limit(&self) -> Option<ReasonCode> {
+    /// Enforces `restrictions/max-connections`: refuses with 0x97 and returns true above the
+    /// limit, and warns from 90 % of it.
+    pub(super) fn refuse_at_limit(&mut self, client_id: &str) -> bool {
         let node = self.local.node();
-        let max = node.settings.max_connections?;
+        let Some(max) = node.settings.max_connections else {
+            return false;
+        };
         let open = node.connections.load(Ordering::Relaxed);
         if open.saturating_mul(10) >= max.saturating_mul(9) {
             crate::warn_limited!(
@@ -166,7 +149,11 @@ impl Client {
                 "connections are near or above restrictions/max-connections"
             );
         }
-        (open > max).then_some(ReasonCode::QuotaExceeded)
+        if open > max {
+            let refused = Refused::new(RefusalCause::NodeFull, AT_LIMIT);
+            self.refuse(Who::client(client_id), ReasonCode::QuotaExceeded, refused);
+        }
+        open > max
     }
 
     fn refuse_unless_serving(&self) -> Option<ReasonCode> {
@@ -188,35 +175,26 @@ impl Client {
             }
             _ => code.name(),
         };
-        self.machine
-            .disconnect(code, reason, false, self.now, &mut self.effects);
-        self.note_if_refused(client_id);
+        let redirects = self.local.node().settings.session.redirects_connects();
+        let cause = match cause_of_code(code) {
+            RefusalCause::Unavailable | RefusalCause::Limit if redirects => {
+                RefusalCause::Redirected
+            }
+            cause => cause,
+        };
+        self.refuse(Who::client(client_id), code, Refused::new(cause, reason));
     }
 
-    /// Refuses an authenticated client that may try again later, and counts, logs and records that.
-    pub(in crate::actor::client) fn refuse_with(
+    /// Refuses an authenticated client that may try again later.
+    pub(in crate::actor::client) fn refuse_for_now(
         &mut self,
         registration: &Registration,
-        Refusal { code, reason }: Refusal,
+        code: ReasonCode,
+        refused: Refused<'_>,
     ) {
-        let key = &registration.client_id;
-        let address = self.accepted.peer_ip.map(address_text::of_client);
-        self.machine
-            .disconnect(code, reason, false, self.now, &mut self.effects);
-        let user_name = self.principal.user_name().map(|name| &**name);
-        self.record_refusal(
-            key,
-            address.as_deref(),
-            user_name,
-            LoginFailure::Busy,
-            reason,
-        );
-        self.note_refused(
-            key,
-            cause_of(reason).unwrap_or(RefusalCause::of_code(code)),
-            reason,
-            user_name.unwrap_or_default(),
-        );
+        let user_name = self.principal.user_name().cloned();
+        let who = Who::user(&registration.client_id, user_name.as_deref());
+        self.refuse(who, code, refused.counted_as(LoginFailure::Busy));
     }
 
     fn identity_of(&self, registration: &Registration) -> Identity {
@@ -283,13 +261,21 @@ impl Client {
         let connection = self.connection;
         let principal = Arc::clone(&self.principal);
         let denied = self.take_denied_at_resume();
+        // A CONNECT that resumes a session cancels its delayed Will, so its own must take that place.
+        let replaces_will = !command.clean_start
+            && command
+                .will
+                .as_ref()
+                .is_some_and(|it| it.delay_interval_s > 0)
+            && node.routing.client(owner.client()).is_some();
         let submitted = takeover::connect_unless_minority(
             Arc::clone(&node),
             owner.shard,
             Arc::new(command),
             window,
         );
-        let registered = Registering::new(Arc::clone(&node), owner.clone(), connection, submitted);
+        let registered = Registering::new(Arc::clone(&node), owner.clone(), connection, submitted)
+            .keeping_will(replaces_will);
         async move {
             let claim = registered.await?;
             if !claim.session_present() {
@@ -331,16 +317,18 @@ impl Client {
                     .handle_registered(Ok(registered), self.now, &mut self.effects)
             }
             Err(NotRegistered::Refused(ReasonCode::NotAuthorized)) => {
-                self.refuse_foreign_session(&identity)
+                let refused = Refused::new(RefusalCause::ForeignSession, FOREIGN_SESSION);
+                self.refuse(
+                    Who::user(identity.client(), identity.facts.username.as_deref()),
+                    ReasonCode::NotAuthorized,
+                    refused.counted_as(LoginFailure::NotAuthorized),
+                );
             }
             Err(NotRegistered::Refused(code)) => self.refuse_registration(identity.client(), code),
             Err(NotRegistered::Unknown) => {
-                self.note_refused(
-                    identity.client(),
-                    RefusalCause::Unavailable,
-                    "the session's shard was unavailable",
-                    "",
-                );
+                let reason = "the session's shard was unavailable";
+                let refused = Refused::new(RefusalCause::Unavailable, reason);
+                self.record_refusal(Who::client(identity.client()), refused);
                 self.machine.registration_unknown(&mut self.effects);
             }
         }

@@ -1,4 +1,6 @@
 //! Awaits the outcome of a connect command, and undoes a registration that no actor claims.
+//!
+//! Its client has not been accepted, so such a registration ends without its Will.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -8,7 +10,7 @@ use std::task::{Context, Poll};
 use crate::actor::client::close::deregister::propose;
 use crate::actor::context::ServerContext;
 use crate::actor::mailbox::messages::Identity;
-use crate::cluster::SubmitError;
+use crate::cluster::{Cluster, SubmitError};
 use crate::mqtt::ReasonCode;
 use crate::replica::event::Outcome;
 use crate::replica::{Command, ConnectionRef};
@@ -21,6 +23,7 @@ pub struct Claim {
     node: Arc<ServerContext>,
     identity: Identity,
     connection: ConnectionRef,
+    keeps_will: bool,
     registered: Option<Registered>,
 }
 
@@ -47,7 +50,7 @@ impl Drop for Claim {
             connection: self.connection,
             initiator: Initiator::Unspecified,
             reason_code: None,
-            will: true,
+            will: self.keeps_will,
             session_expiry_interval_s: None,
             sent_seq: 0,
         };
@@ -81,12 +84,15 @@ impl NotRegistered {
 
 type Submitted = Pin<Box<dyn Future<Output = Result<Outcome, SubmitError>>>>;
 
-/// A pending registration. If it is dropped early, it continues in its own task so that it can be
-/// undone. Nearly all connections avoid the cost of that task.
+/// A pending registration. If it is dropped early, its command is withdrawn or undone, and it
+/// makes no further attempt to take over another connection.
 pub struct Registering {
     node: Arc<ServerContext>,
     identity: Identity,
     connection: ConnectionRef,
+    keeps_will: bool,
+    /// The command is submitted at the first poll, or later.
+    was_polled: bool,
     /// `None` after the outcome has arrived.
     submitted: Option<Submitted>,
 }
@@ -102,8 +108,16 @@ impl Registering {
             node,
             identity,
             connection,
+            keeps_will: false,
+            was_polled: false,
             submitted: Some(Box::pin(submitted)),
         }
+    }
+
+    /// Sets whether the Will is published even if the registration is undone.
+    pub(super) fn keeping_will(mut self, keeps_will: bool) -> Self {
+        self.keeps_will = keeps_will;
+        self
     }
 
     fn answer(&self, outcome: Result<Outcome, SubmitError>) -> Result<Claim, NotRegistered> {
@@ -111,6 +125,7 @@ impl Registering {
             node: Arc::clone(&self.node),
             identity: self.identity.clone(),
             connection: self.connection,
+            keeps_will: self.keeps_will,
             registered: Some(registered),
         };
         match outcome {
@@ -135,6 +150,7 @@ impl Future for Registering {
     type Output = Result<Claim, NotRegistered>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        self.was_polled = true;
         let Some(submitted) = &mut self.submitted else {
             return Poll::Ready(Err(NotRegistered::Unknown));
         };
@@ -146,19 +162,15 @@ impl Future for Registering {
 
 impl Drop for Registering {
     fn drop(&mut self) {
-        let Some(submitted) = self.submitted.take() else {
+        if self.submitted.take().is_none() || !self.was_polled {
             return;
-        };
-        let node = Arc::clone(&self.node);
-        let identity = self.identity.clone();
-        let connection = self.connection;
-        let unclaimed = Self {
-            node,
-            identity,
-            connection,
-            submitted: None,
-        };
-        actix_rt::spawn(async move { drop(unclaimed.answer(submitted.await)) });
+        }
+        let withdraw =
+            |cluster: &Cluster| cluster.withdraw_connect(self.identity.shard, self.connection);
+        if !self.node.cluster().is_some_and(withdraw) {
+            // The disconnect follows the connect, because a node's commands apply in order.
+            drop(self.answer(Err(SubmitError::Unknown)));
+        }
     }
 }
 

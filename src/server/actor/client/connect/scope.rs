@@ -7,6 +7,7 @@ use bytestring::ByteString;
 
 use crate::actor::auth::authorizer::Subject;
 use crate::actor::auth::explain::{MOUNT_POINT_FULL, cause_of};
+use crate::actor::auth::refusals::Refused;
 use crate::actor::client::Client;
 use crate::actor::context::tenant_connects::TenantConnect;
 use crate::actor::findings::RefusalCause;
@@ -15,7 +16,7 @@ use crate::mqtt::ReasonCode;
 use crate::session::Registration;
 use crate::telemetry::native_metrics::LoginFailure;
 
-use super::address_text;
+use super::{Who, address_text};
 
 impl Client {
     /// Completes the principal of an acceptance, or turns the verdict into a refusal.
@@ -45,18 +46,10 @@ impl Client {
             Ok(resolved) => resolved
                 .map(|it| it.sharing_client_ids(options.is_some_and(|it| it.shares_client_ids))),
             Err(refusal @ Refusal { code, reason }) => {
+                let cause = cause_of(reason).unwrap_or(RefusalCause::InvalidMountPoint);
                 self.record_refusal(
-                    client_id,
-                    address.as_deref(),
-                    user_name.as_deref(),
-                    LoginFailure::of(code),
-                    reason,
-                );
-                self.note_refused(
-                    client_id,
-                    cause_of(reason).unwrap_or(RefusalCause::InvalidMountPoint),
-                    reason,
-                    user_name.as_deref().unwrap_or_default(),
+                    Who::user(client_id, user_name.as_deref()),
+                    Refused::new(cause, reason).counted_as(LoginFailure::of(code)),
                 );
                 *verdict = Verdict::Refuse(refusal);
                 return;
@@ -104,26 +97,24 @@ impl Client {
     pub(super) fn admit_tenant(
         &self,
         registration: &Registration,
-    ) -> Result<Option<Box<TenantConnect>>, Refusal> {
+    ) -> Result<Option<Box<TenantConnect>>, (ReasonCode, Refused<'static>)> {
         let (node, Some(mount_point)) = (self.local.node(), self.principal.mount_point()) else {
             let claimed_name = registration.username.as_deref();
             self.local
                 .node()
-                .check_peer_mount_points(&self.principal, claimed_name)?;
+                .check_peer_mount_points(&self.principal, claimed_name)
+                .map_err(|refusal| (refusal.code, Refused::of(refusal)))?;
             return Ok(None);
         };
         let max = node
             .topic_access
             .mounted(&self.accepted.listener.name)
             .and_then(|it| it.connections_per_mount_point_max);
-        let full = Refusal {
-            code: ReasonCode::QuotaExceeded,
-            reason: MOUNT_POINT_FULL,
-        };
+        let full = Refused::new(RefusalCause::MountPointFull, MOUNT_POINT_FULL);
         max.map(|max| {
             TenantConnect::admit(node, mount_point.prefix(), &registration.client_id, max)
                 .map(Box::new)
-                .ok_or(full)
+                .ok_or((ReasonCode::QuotaExceeded, full))
         })
         .transpose()
     }

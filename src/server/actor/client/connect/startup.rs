@@ -27,15 +27,11 @@ impl Client {
             && (has_served(node) || !node.settings.session.redirects_connects()))
         .then(|| node.held_connects.hold(size_bytes(&registration)));
         let Some(held) = held.flatten() else {
-            return self.register_unless_abandoned(registration);
+            return self.register(registration);
         };
         let start = started(Arc::clone(node), Arc::clone(&self.principal));
         self.defer(start, move |(), client, ctx| {
             drop(held);
-            if client.transport.is_closed_by_peer() {
-                // The client gave up. This CONNECT must not take over the connection it has by now.
-                client.machine.registration_unknown(&mut client.effects);
-            }
             // The node may have learned of a ban while it caught up.
             if !client.machine.is_closed() && !client.refuse_if_banned(&registration.client_id) {
                 // A node may get a new incarnation while it starts.

@@ -210,7 +210,8 @@ async fn flush(
     let Some((ticket, response)) = node.settling.add() else {
         return without();
     };
-    let outcome = if cluster.send(
+    let _request = FlushRequest { node, ticket };
+    if cluster.send(
         connection.node,
         PeerMessage::Settle {
             ticket,
@@ -236,9 +237,19 @@ async fn flush(
         }
     } else {
         without()
-    };
-    node.settling.remove(ticket);
-    outcome
+    }
+}
+
+/// Removes a request to a peer, also if the CONNECT ends before the response.
+struct FlushRequest<'a> {
+    node: &'a ServerContext,
+    ticket: u64,
+}
+
+impl Drop for FlushRequest<'_> {
+    fn drop(&mut self) {
+        self.node.settling.remove(self.ticket);
+    }
 }
 
 /// Resolves when the connection's end is applied here, which includes its node's earlier commands,

@@ -217,13 +217,7 @@ impl Client {
         if self.refuse_deep_topic(&packet) {
             return self.run_pending_effects(ctx);
         }
-        let details = self.refusal_details(&packet);
-        let connecting = match &packet {
-            Packet::Connect(connect) if self.machine.protocol().is_none() => {
-                Some(connect.client_id.clone())
-            }
-            _ => None,
-        };
+        let connect = self.unchecked_connect(&packet);
         let assigned = || assigned_client_id(self.connection);
         let is_bridged = self.local.node().bridged_topics.contains_topic_of(&packet);
         self.machine.handle_classified_packet(
@@ -234,11 +228,8 @@ impl Client {
             &mut self.effects,
         );
         self.skip_answered_ping();
-        if let Some(client_id) = connecting {
-            self.note_if_refused(&client_id);
-        }
-        if let Some(details) = details {
-            self.record_early_refusal(details);
+        if let Some(connect) = connect {
+            self.record_if_invalid(&connect);
         }
         self.run_pending_effects(ctx);
     }

@@ -1,0 +1,106 @@
+//! Each refused connect is counted once, under its cause, and has a line in `event.log`.
+
+use std::net::SocketAddr;
+
+use crate::admin::rest::api::{self, Api};
+use crate::harness::client::{Client, Options};
+use crate::harness::config::Config;
+use crate::harness::node::Node;
+use crate::harness::permit::{Weight, acquire};
+use crate::harness::rbac::{Rbac, User};
+use crate::harness::{SOON, ports, wait};
+use crate::mqtt::transports::pki::Pki;
+use crate::mqtt::transports::{KINDS, address};
+
+/// Checks the causes of the refusals so far.
+#[track_caller]
+fn assert_counted(node: &Node, expected: &[&str]) {
+    let counted = || {
+        let mut causes = Vec::new();
+        for (series, count) in node.metrics() {
+            if let Some(cause) = series.strip_prefix("troupemq_connect_refusals_total{cause=\"") {
+                causes.extend(vec![cause.replace("\"}", ""); count as usize]);
+            }
+        }
+        causes.sort();
+        (causes.len() >= expected.len()).then_some(causes)
+    };
+    let mut expected = expected.to_vec();
+    expected.sort_unstable();
+    let what = format!("{expected:?} are counted");
+    assert_eq!(wait::until(&what, SOON, counted), expected);
+}
+
+async fn expect_refusal(address: SocketAddr, options: &Options) {
+    let outcome = Client::try_connect(address, options).await;
+    assert!(outcome.is_err(), "{} was accepted", options.client_id());
+}
+
+#[tokio::test]
+async fn each_refusal_is_counted_and_logged_once() {
+    let _permit = acquire(Weight::Node);
+    let pki = Pki::new();
+    let rbac = Rbac::new(&[User::password("u", "pw", "r")], &[("r", &["a/#"])], "");
+    let mut config = Config {
+        mqtt_port: ports::reserve(),
+        listeners: format!(
+            "<tcp-listener><port>0</port><bind-address>127.0.0.1</bind-address><connect-overload-protection>\
+             <connect-rate>0.001</connect-rate></connect-overload-protection></tcp-listener>\
+             <tls-tcp-listener><port>0</port><bind-address>127.0.0.1</bind-address>\
+             <tls><keystore><path>{}/server.pem</path></keystore></tls></tls-tcp-listener>",
+            pki.path().display()
+        ),
+        mqtt: "<retained-messages><enabled>false</enabled></retained-messages>".into(),
+        more: format!(
+            "<security>{}</security><restrictions><max-connections>20</max-connections>\
+             <per-client><max-topic-levels>3</max-topic-levels></per-client></restrictions>",
+            rbac.element()
+        ),
+        ..Config::default()
+    };
+    api::enable(&mut config);
+    let node = Node::ready(config);
+    let ban = serde_json::json!({"clientId": "banned"});
+    assert_eq!(Api::of(&node).post("mqtt/bans", &ban).await.0, 201);
+    let login = |client_id: &str| Options::v5(client_id).username("u").password("pw");
+    let will = |topic| login("will").will(topic, "gone", 0);
+    let (plain, limited) = (node.mqtt(), address(&node, KINDS[0]));
+    let mut connected = vec![Client::connect(limited, &login("first")).await];
+    let cases = [
+        ("will-denied", plain, will("b")),
+        ("will-topic", plain, will("$a")),
+        ("will-topic", plain, will("a/b/c/d")),
+        ("will-retain", plain, will("a/b").retained_will()),
+        ("empty-client-id", plain, Options::v3("").persistent()),
+        ("protocol", plain, login("control\u{1}")),
+        ("banned", plain, login("banned")),
+        ("wrong-password", plain, login("c").password("wrong")),
+        ("unknown-user", plain, login("c").username("nobody")),
+        ("credentials", plain, Options::v5("anonymous")),
+        (
+            "authentication-method",
+            plain,
+            Options::v5("c").authentication("none", ""),
+        ),
+        ("connect-rate", limited, login("c")),
+        ("tls-handshake", address(&node, KINDS[1]), login("c")),
+    ];
+    let mut expected = Vec::new();
+    for (cause, address, options) in cases {
+        expect_refusal(address, &options).await;
+        expected.push(cause);
+        assert_counted(&node, &expected);
+    }
+    while let Ok(client) = Client::try_connect(plain, &login(&connected.len().to_string())).await {
+        connected.push(client);
+    }
+    expected.push("max-connections");
+    assert_counted(&node, &expected);
+    let log = wait::until("the last refusal is logged", SOON, || {
+        let log = std::fs::read_to_string(node.data().join("log/event.log")).ok()?;
+        log.contains("was refused, cause: max-connections, reason: the node has reached")
+            .then_some(log)
+    });
+    let lines = log.matches("was refused").count() + log.matches("failed to authenticate").count();
+    assert_eq!(lines, expected.len(), "{log}");
+}
