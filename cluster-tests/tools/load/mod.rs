@@ -4,6 +4,7 @@
 mod faults;
 mod fleet;
 pub mod fleet_failover;
+mod storms;
 mod transports;
 
 use std::net::SocketAddr;
