@@ -49,12 +49,15 @@ async fn the_report_has_the_message_the_code_and_the_reason_string_for_every_kin
             assert_eq!((&report.payload, report.qos), (&job.payload, qos));
             let mut expected = vec![("order", "17")];
             if share.is_empty() {
-                expected.extend([("hmq-drop-origin", "client"), ("hmq-drop-client", &id)]);
+                expected.extend([
+                    ("hmq-drop-origin", "client"),
+                    ("hmq-drop-client", id.as_str()),
+                ]);
             } else {
                 expected.extend([
                     ("hmq-drop-origin", "shared subscription"),
-                    ("hmq-drop-client", &id),
-                    ("hmq-drop-shared-subscription", &filter),
+                    ("hmq-drop-client", id.as_str()),
+                    ("hmq-drop-shared-subscription", filter.as_str()),
                 ]);
             }
             expected.push(("hmq-drop-reason", "Refused By Subscriber"));

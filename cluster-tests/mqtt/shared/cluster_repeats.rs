@@ -12,18 +12,19 @@ use crate::harness::trio::{Trio, wait_balanced};
 #[tokio::test]
 async fn a_repeat_is_marked_on_every_node_unless_its_member_cannot_take_the_property() {
     let trio = Trio::ready_with(Weight::Cluster, |config| {
-        config.declared = vec![("g", "jobs")];
+        config.declared = vec![("g", "small"), ("g", "large")];
     });
     wait_balanced(&trio);
     let mut source = publisher(trio.mqtt(0)).await;
-    let member = async |node: usize, options: Options, identifier| {
-        let mut member = Client::connect(trio.mqtt(node), &options.manual_ack()).await;
-        subscribe_as(&mut member, "$share/g/jobs", AtLeastOnce, identifier).await;
-        let job = member.message().await;
-        (member, job)
-    };
-    for bytes in [100, 1_100_000] {
-        source.publish("jobs", &vec![7; bytes], AtLeastOnce).await;
+    for (topic, bytes) in [("small", 100), ("large", 1_100_000)] {
+        let filter = format!("$share/g/{topic}");
+        let member = async |node: usize, options: Options, identifier| {
+            let mut member = Client::connect(trio.mqtt(node), &options.manual_ack()).await;
+            subscribe_as(&mut member, &filter, AtLeastOnce, identifier).await;
+            let job = member.message().await;
+            (member, job)
+        };
+        source.publish(topic, &vec![7; bytes], AtLeastOnce).await;
         for (node, count) in [(0, None), (1, Some("2")), (2, Some("3")), (0, Some("4"))] {
             let (member, job) = member(node, Options::v5(""), Some(9)).await;
             assert_eq!(user_property(&job, DELIVERY_COUNT), count);
@@ -31,7 +32,7 @@ async fn a_repeat_is_marked_on_every_node_unless_its_member_cannot_take_the_prop
             assert_eq!((job.payload.len(), job.dup), (bytes, false));
             member.reset();
         }
-        let small = Options::v5("").maximum_packet_size(bytes as u32 + 20);
+        let small = Options::v5("small").maximum_packet_size(bytes as u32 + 20);
         for options in [small, Options::v3("old")] {
             let (member, job) = member(1, options, None).await;
             assert_eq!(job.properties.user_properties, []);

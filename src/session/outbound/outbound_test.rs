@@ -751,7 +751,7 @@ fn a_failing_puback_or_pubrec_is_a_refusal_and_a_failing_pubcomp_is_none() {
         let job = delivery(qos, Source::Local);
         let packet_id = sent_id(&mut rig, job.clone());
         rig.machine.keep_last_sent(memory.keep(job.message.clone()));
-        assert_eq!(memory.used_bytes(), job.message.size_bytes());
+        assert_eq!(memory.used_bytes(), job.message.memory_bytes());
         rig.packet(packet(failing(packet_id, ReasonCode::QuotaExceeded)));
         let expected = RefusedDelivery {
             refusal: Refusal::new(0x97, Some("why".into())),

@@ -29,7 +29,7 @@ impl KeptMemory {
     }
 
     pub fn keep(&self, message: Arc<Message>) -> KeptMessage {
-        self.0.fetch_add(message.size_bytes(), Ordering::Relaxed);
+        self.0.fetch_add(message.memory_bytes(), Ordering::Relaxed);
         KeptMessage {
             message,
             used_bytes: Arc::clone(&self.0),
@@ -40,7 +40,7 @@ impl KeptMemory {
 impl Drop for KeptMessage {
     fn drop(&mut self) {
         self.used_bytes
-            .fetch_sub(self.message.size_bytes(), Ordering::Relaxed);
+            .fetch_sub(self.message.memory_bytes(), Ordering::Relaxed);
     }
 }
 

@@ -141,11 +141,11 @@ impl Client {
 
 /// As much of a message as fits into `bytes_max`.
 fn within(bytes_max: usize, message: &Arc<Message>) -> Option<Arc<Message>> {
-    if message.size_bytes() <= bytes_max {
+    if message.memory_bytes() <= bytes_max {
         return Some(Arc::clone(message));
     }
     let header = marked_without_content(message);
-    (header.size_bytes() <= bytes_max).then(|| Arc::new(header.detached()))
+    (header.memory_bytes() <= bytes_max).then(|| Arc::new(header.detached()))
 }
 
 fn unknown_message() -> Arc<Message> {
