@@ -123,10 +123,21 @@ fn promtool(arguments: &[&str], input: &str) -> String {
 
 #[test]
 fn the_memory_alerts_fire_early_and_at_the_mark() {
+    passes_rule_tests("alerts_test.yml");
+}
+
+#[test]
+fn a_missing_target_is_critical_and_a_rolling_restart_is_not() {
+    passes_rule_tests("quorum_alert_test.yml");
+}
+
+fn passes_rule_tests(name: &str) {
     if interop_skipped("promtool") {
         return;
     }
-    let file = repository().join("cluster-tests/admin/monitoring/alerts_test.yml");
+    let file = repository()
+        .join("cluster-tests/admin/monitoring")
+        .join(name);
     let finished = run(
         Command::new("promtool").args(["test", "rules"]).arg(file),
         SOON,
