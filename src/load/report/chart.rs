@@ -49,12 +49,22 @@ pub(super) struct Quantity {
     value: fn(&Slice) -> Option<f64>,
 }
 
+/// How a chart draws its lines.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Style {
+    Lines,
+    /// Each line includes the values of those before it, and the space below it is filled.
+    Stacked,
+}
+
+const AREA_OPACITY: f64 = 0.7;
+
 pub(super) const CONNECTED: Quantity = Quantity {
     title: "Connected clients",
     value: |slice| Some(slice.connected as f64),
 };
-pub(super) const BY_SERVER: Quantity = Quantity {
-    title: "Clients of each server",
+const BY_SERVER: Quantity = Quantity {
+    title: "Clients of each server, stacked",
     ..CONNECTED
 };
 pub(super) const CONNECTS: Quantity = Quantity {
@@ -125,6 +135,33 @@ impl<'a> Line<'a> {
 
 /// Returns `None` if no run has a value above zero.
 pub(super) fn chart(quantity: &Quantity, lines: &[Line<'_>], actions: &[Action]) -> Option<Markup> {
+    draw(quantity, lines, actions, Style::Lines)
+}
+
+/// Stacks the connected clients of several servers, whose lines would otherwise hide each other.
+pub(super) fn servers_chart(servers: &[Line<'_>], actions: &[Action]) -> Option<Markup> {
+    let mut sums: Vec<Vec<Slice>> = Vec::new();
+    for server in servers {
+        let mut slices = server.slices.to_vec();
+        for (slice, below) in slices.iter_mut().zip(sums.last().into_iter().flatten()) {
+            slice.connected = slice.connected.saturating_add(below.connected);
+        }
+        sums.push(slices);
+    }
+    let lines: Vec<Line<'_>> = servers
+        .iter()
+        .zip(&sums)
+        .map(|(server, slices)| Line { slices, ..*server })
+        .collect();
+    draw(&BY_SERVER, &lines, actions, Style::Stacked)
+}
+
+fn draw(
+    quantity: &Quantity,
+    lines: &[Line<'_>],
+    actions: &[Action],
+    style: Style,
+) -> Option<Markup> {
     let highest = lines
         .iter()
         .flat_map(|line| line.slices)
@@ -162,6 +199,12 @@ pub(super) fn chart(quantity: &Quantity, lines: &[Line<'_>], actions: &[Action])
                 line x1=(x.at(value)) x2=(x.at(value)) y1=(BOTTOM) y2=(BOTTOM + 4.0) stroke="#8a94a3" {}
                 text x=(x.at(value)) y=(BOTTOM + 18.0) text-anchor="middle" { (tick_text(value)) " s" }
             }
+            @if style == Style::Stacked {
+                // The highest area comes first, and each lower one covers a part of it.
+                g opacity=(AREA_OPACITY) { @for (row, line) in lines.iter().enumerate().rev() {
+                    path d={ (path(quantity, line, &x, &y)) "V" (BOTTOM) "H" (LEFT) "z" } fill=(COLORS[row % COLORS.len()]) {}
+                } }
+            }
             @for action in actions {
                 @let at = x.at(action.at_ms / 1000.0);
                 line.action x1=(at) x2=(at) y1=(TOP) y2=(BOTTOM) stroke="#1c2430" stroke-dasharray="3" {}
@@ -173,7 +216,9 @@ pub(super) fn chart(quantity: &Quantity, lines: &[Line<'_>], actions: &[Action])
                     @let end = x.at(line.seconds(gap.start_ms + gap.length_ms));
                     rect.gap x=(start) y=(TOP) width=((end - start).max(2.0)) height=(BOTTOM - TOP) fill=(color) opacity="0.2" {}
                 }
-                path d=(path(quantity, line, &x, &y)) fill="none" stroke=(color) stroke-width="1.75" stroke-linejoin="round" {}
+                @if style == Style::Lines {
+                    path d=(path(quantity, line, &x, &y)) fill="none" stroke=(color) stroke-width="1.75" stroke-linejoin="round" {}
+                }
                 @if has_legend(lines) { (legend(line, color, row, lines.len() > 1)) }
             }
         } },
@@ -322,6 +367,21 @@ mod tests {
         assert!(drawn.contains(r#"d="M66 36H196M326 121H456""#), "{drawn}");
         assert_eq!(svg(&[0.0]), None);
         assert_eq!(svg(&[]), None);
+    }
+
+    #[test]
+    fn servers_with_equal_shares_are_stacked_up_to_their_total() {
+        let share = [Slice {
+            at_ms: 1000.0,
+            connected: 100,
+            measured: true,
+            ..Slice::default()
+        }];
+        let servers = ["a", "b", "c"].map(|name| Line::storm(name, &share));
+        let drawn = servers_chart(&servers, &[]).unwrap().into_string();
+        let places =
+            [36, 93, 149].map(|top| drawn.find(&format!("M66 {top}H456V206H66z")).unwrap());
+        assert!(places.is_sorted() && drawn.contains(">300<"), "{drawn}");
     }
 
     #[test]

@@ -137,7 +137,7 @@ fn servers_chart(run: &RunResult) -> Option<Markup> {
             ..line(run, slices)
         })
         .collect();
-    chart::chart(&chart::BY_SERVER, &lines, &run.actions)
+    chart::servers_chart(&lines, &run.actions)
 }
 
 fn line<'a>(run: &'a RunResult, slices: &'a [Slice]) -> Line<'a> {
