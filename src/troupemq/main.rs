@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::os::unix::process::CommandExt;
+use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -123,7 +124,7 @@ async fn run(config: Arc<Config>, console: Option<SocketAddr>, arguments: &Start
         tokio::select! {
             () = broker.ready(), if !ready => {
                 ready = true;
-                announce(&broker, &config, began);
+                announce(&broker, &config, arguments.config.as_deref(), began);
             }
             () = stop_signal() => {
                 if std::mem::replace(&mut is_signalled, true) {
@@ -201,7 +202,7 @@ fn restart(reason: &str) -> ! {
     clippy::print_stdout,
     reason = "the start banner is for the terminal, not the log"
 )]
-fn announce(broker: &Broker, config: &Config, began: Instant) {
+fn announce(broker: &Broker, config: &Config, file: Option<&Path>, began: Instant) {
     let status = broker.cluster().status();
     let ms = began.elapsed().as_millis();
     println!(
@@ -209,6 +210,11 @@ fn announce(broker: &Broker, config: &Config, began: Instant) {
         env!("CARGO_PKG_VERSION"),
         status.node_name
     );
+    let source = match file {
+        Some(file) => file.display().to_string(),
+        None => "built-in, no logins (--config selects a file)".to_owned(),
+    };
+    println!("  {:<20} {}", "Configuration", logging::escaped(&source));
     for listener in broker.listeners() {
         println!("  {:<20} {}", listener.kind, listener.address);
     }

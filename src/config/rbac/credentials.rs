@@ -424,6 +424,15 @@ pub(super) fn likely_mistakes(
             "found {single}, which is treated as literal text; a placeholder has two braces, as in ${{{{clientid}}}}"
         ));
     }
+    for (pattern, placeholder) in [("%u", "${{username}}"), ("%c", "${{clientid}}")] {
+        // A letter or digit follows in a percent-encoded name, such as `%c3%a9`.
+        let ends_word = |rest: &str| !rest.starts_with(|c: char| c.is_ascii_alphanumeric());
+        if topic.split(pattern).skip(1).any(ends_word) {
+            found.push(format!(
+                "found {pattern}, which is treated as literal text; the placeholder is {placeholder}"
+            ));
+        }
+    }
     if topic.starts_with("$share/") {
         found.push(format!(
             "a topic that begins with $share/ never matches; remove the prefix, and put the share name in {group_field}"

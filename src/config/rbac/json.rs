@@ -63,6 +63,23 @@ pub fn from_json(value: &Value) -> Result<(Permission, Option<String>), String> 
     ))
 }
 
+/// Refuses an unknown placeholder in the topic of a new permission. [`from_json`] keeps one as
+/// literal text, because it also reads stored roles.
+///
+/// # Errors
+/// The placeholder, with the allowed ones.
+#[doc(hidden)]
+pub fn check_placeholders(topic: &str) -> Result<(), String> {
+    let mut unknown = Vec::new();
+    Template::parse(topic, &mut unknown);
+    unknown.first().map_or(Ok(()), |name| {
+        Err(format!(
+            "found placeholder {}; allowed: ${{{{clientid}}}} and ${{{{username}}}}, or §${{{{ for literal text",
+            quote(name)
+        ))
+    })
+}
+
 /// Reads one of `words`, in any case. The first is the default.
 fn word<T: Copy>(
     fields: &Map<String, Value>,
@@ -97,6 +114,23 @@ mod tests {
             let (permission, _) = from_json(&given).unwrap();
             proptest::prop_assert_eq!(&from_json(&to_json(&permission)).unwrap().0, &permission);
         }
+    }
+
+    #[test]
+    fn an_unknown_placeholder_is_refused_unless_it_is_escaped() {
+        assert_eq!(
+            check_placeholders("a/${{user}}").unwrap_err(),
+            "found placeholder \"user\"; allowed: ${{clientid}} and ${{username}}, or §${{ for literal text"
+        );
+        assert_eq!(check_placeholders("${{username}}/§${{user}}"), Ok(()));
+    }
+
+    #[test]
+    fn a_pattern_of_mosquitto_gets_advice() {
+        let advice = |topic: &str| from_json(&json!({"topic": topic})).unwrap().1;
+        assert!(advice("a/%u/#").unwrap().ends_with("${{username}}"));
+        assert!(advice("dev-%c").unwrap().ends_with("${{clientid}}"));
+        assert_eq!(["caf%c3%a9", "100%up"].map(advice), [None, None]);
     }
 
     #[test]

@@ -4,9 +4,9 @@ use bytesize::ByteSize;
 
 use super::rule::{Kind, Number};
 
-/// Parses an XML boolean.
+/// Parses an XML boolean, in any case.
 pub(super) fn flag(text: &str) -> Option<bool> {
-    match text {
+    match text.to_ascii_lowercase().as_str() {
         "true" | "1" => Some(true),
         "false" | "0" => Some(false),
         _ => None,

@@ -69,7 +69,9 @@ impl Admin {
         let mut permissions = Vec::new();
         let mut warnings = Vec::new();
         for (number, given) in (1..).zip(&request.permissions) {
-            let parsed = json::from_json(&serde_json::to_value(given).map_err(ApiError::internal)?);
+            let value = serde_json::to_value(given).map_err(ApiError::internal)?;
+            let parsed =
+                json::check_placeholders(&given.topic).and_then(|()| json::from_json(&value));
             let (permission, advice) =
                 parsed.map_err(|why| invalid(format!("permission {number}: {why}")))?;
             permissions.push(permission);

@@ -13,7 +13,7 @@ fn every_element_of_a_type_refuses_other_types_and_names_line_and_path() {
         let wrong: &[&str] = match kind {
             Kind::Group | Kind::Any | Kind::Secret => continue,
             Kind::Marker => &["true", "<x/>"],
-            Kind::Flag => &["", "yes", "TRUE", "2", "<true/>"],
+            Kind::Flag => &["", "yes", "2", "<true/>"],
             Kind::Number(_) => &["", "ten", "1.5", "1 0", "0x10", "+", "-", "<x/>"],
             Kind::Bytes(_) => &["", "large", "-1", "1 0", "5 apples"],
             Kind::Rate => &["", "fast", "0", "-1", "NaN", "inf"],

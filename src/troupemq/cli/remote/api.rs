@@ -75,12 +75,22 @@ impl ApiArgs {
         socket::connect(Path::new(DEFAULT_DATA)).is_ok() && !self.finds_api()
     }
 
-    /// Whether a command that prefers the node in `./data` uses the API.
+    /// Whether a command that prefers the node in `./data` uses the API. If that node has stopped,
+    /// the command fails, because the API may belong to another cluster.
     pub(super) fn replaces_socket(&self) -> bool {
-        socket::connect(Path::new(DEFAULT_DATA))
-            .is_err_and(|error| error.kind() != io::ErrorKind::PermissionDenied)
-            && self.finds_api()
+        !is_data_directory(Path::new(DEFAULT_DATA)) && self.finds_api()
     }
+}
+
+/// Whether a node has run in a directory. One that cannot be read counts too.
+fn is_data_directory(path: &Path) -> bool {
+    ["identity", "lock", socket::FILE_NAME].iter().any(|name| {
+        let found = path.join(name).symlink_metadata();
+        found.map_or_else(
+            |error| error.kind() == io::ErrorKind::PermissionDenied,
+            |_| true,
+        )
+    })
 }
 
 // The options of a command that prints text or JSON. No doc comment, as above.
