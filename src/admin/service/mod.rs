@@ -61,6 +61,7 @@ pub(crate) use diagnosis::list::{FindingSearch, RecentFindings};
 #[doc(hidden)]
 pub use files::replace as replace_file;
 pub use queues::QueueOwner;
+pub(crate) use queues::group_id;
 pub use scan::Listing;
 
 use crate::memory;

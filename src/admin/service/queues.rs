@@ -8,7 +8,7 @@ use troupemq_core::replica::session::{Queue, QueueEntry, QueueHead};
 use troupemq_core::replica::{
     self, Command, ConnectionRef, Extension, QueueRead, ShardId, State, Subject,
 };
-use troupemq_mqtt::{GroupId, Message, QoS};
+use troupemq_mqtt::{GroupId, Message, QoS, SubscriptionFilter};
 use troupemq_server::actor::worker::inspection;
 
 use super::clients::{is_internal, sessions};
@@ -16,7 +16,7 @@ use super::peers::{Request, TIMEOUT};
 use super::scan::{CHUNK_MAX, PAGE_BYTES_MAX, Scan};
 use super::{Admin, Cursor, Listing, blocking};
 use crate::rest::ApiError;
-use crate::rest::model::{MessageView, Page, QueueItem, QueueKind, Timestamp};
+use crate::rest::model::{ListedQueue, MessageView, Page, QueueItem, QueueKind, Timestamp};
 
 /// The entries that one command of a purge removes.
 const PURGE_BATCH: usize = 1024;
@@ -269,6 +269,34 @@ impl Admin {
         Ok(page)
     }
 
+    /// Adds the ends of the queues' grace periods.
+    #[doc(hidden)]
+    pub fn with_grace_ends(&self, page: Page<QueueItem>) -> Page<ListedQueue> {
+        let end_of = |queue: &QueueItem| {
+            let owner = match queue.kind {
+                QueueKind::Session => replica::QueueOwner::Session(queue.owner.as_str().into()),
+                QueueKind::SharedSubscription => {
+                    replica::QueueOwner::Group(group_id(&queue.owner)?)
+                }
+                QueueKind::InMemory => return None,
+            };
+            let shard = self.node.shard_of(&queue.owner);
+            let end_ms = self
+                .cluster
+                .read(shard, |state| state.grace_end_ms(&owner))??;
+            Some(Timestamp(end_ms)).filter(|end| *end > Timestamp::now())
+        };
+        let listed = |queue| ListedQueue {
+            grace_ends_at: end_of(&queue),
+            queue,
+        };
+        Page {
+            items: page.items.into_iter().map(listed).collect(),
+            links: page.links,
+            missing_nodes: page.missing_nodes,
+        }
+    }
+
     pub(super) fn fullest_local_queues(&self, limit: usize) -> Vec<QueueItem> {
         let queues = self
             .node
@@ -330,6 +358,15 @@ impl Admin {
             0
         }
     }
+}
+
+/// Parses `$share/<name>/<filter>`.
+pub(crate) fn group_id(name: &str) -> Option<GroupId> {
+    let parsed = SubscriptionFilter::parse(&name.into()).ok()?;
+    Some(GroupId {
+        share: parsed.share?,
+        filter: parsed.filter,
+    })
 }
 
 /// A message with the flags that its receiver gets.

@@ -1,7 +1,7 @@
 //! The text of `troupemq ban list` and `troupemq queues`, over the socket and over the REST API
 //! alike.
 
-use crate::edge::rest::model::{Ban, BanCause, QueueItem, Timestamp};
+use crate::edge::rest::model::{Ban, BanCause, ListedQueue, QueueItem, Timestamp};
 
 pub(crate) const QUEUES_MAX: usize = 1_000;
 pub(crate) const BAN_REMOVED: &str = "removed the ban on all nodes";
@@ -46,16 +46,23 @@ pub(crate) fn bans(bans: &[Ban], now: Timestamp) -> String {
     lines(bans.iter().map(line), "no bans")
 }
 
-pub(crate) fn queues(queues: &[QueueItem]) -> String {
-    let line = |QueueItem {
-                    owner,
-                    messages,
-                    max_messages,
-                    bytes,
-                    percent,
-                    node,
-                    ..
-                }: &QueueItem| {
+pub(crate) fn queues(queues: &[ListedQueue]) -> String {
+    let line = |listed: &ListedQueue| {
+        let QueueItem {
+            owner,
+            messages,
+            max_messages,
+            bytes,
+            percent,
+            node,
+            ..
+        } = &listed.queue;
+        let grace = listed.grace_ends_at.map_or_else(String::new, |end| {
+            format!(
+                "  (grace period; drops messages from {})",
+                end.without_fraction()
+            )
+        });
         let size = match node {
             Some(_) => format!("  ({bytes} bytes in memory)"),
             // Its byte limit is the nearer one.
@@ -65,7 +72,7 @@ pub(crate) fn queues(queues: &[QueueItem]) -> String {
             None => String::new(),
         };
         format!(
-            "{percent:>4} %  {messages} of {max_messages}  {}{size}",
+            "{percent:>4} %  {messages} of {max_messages}  {}{size}{grace}",
             owner.escape_debug()
         )
     };
@@ -81,20 +88,14 @@ fn lines(lines: impl Iterator<Item = String>, if_empty: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::edge::rest::model::QueueKind;
 
     #[test]
     fn a_stored_queue_shows_its_size_if_that_is_nearer_to_its_limit() {
-        let kind = QueueKind::Session;
-        let node = None::<String>;
-        let queue = |owner: &str, percent| QueueItem {
-            owner: owner.to_owned(),
-            kind,
-            messages: 3,
-            max_messages: 10,
-            bytes: 900,
-            percent,
-            node: node.clone(),
+        let queue = |owner: &str, percent: u64| -> ListedQueue {
+            let json = serde_json::json!({
+                "owner": owner, "kind": "SESSION", "messages": 3, "maxMessages": 10, "bytes": 900, "percent": percent,
+            });
+            serde_json::from_value(json).unwrap()
         };
         assert_eq!(
             queues(&[queue("line\nbreak", 90), queue("c", 30)]),

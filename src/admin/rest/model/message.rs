@@ -171,6 +171,20 @@ pub struct QueueItem {
     pub node: Option<String>,
 }
 
+/// A queue, with the end of its grace period.
+#[doc(hidden)]
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct ListedQueue {
+    #[serde(flatten)]
+    pub queue: QueueItem,
+    /// Present while the queue has reached its limit, and takes messages only because of its grace period.
+    /// From this time it drops or refuses them, unless its subscriber catches up.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub grace_ends_at: Option<Timestamp>,
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 pub enum QueueKind {

@@ -19,6 +19,13 @@ impl Timestamp {
     pub fn now() -> Self {
         Self(troupemq_server::actor::mailbox::clock::wall_ms())
     }
+
+    /// `2020-07-20T14:59:50Z`.
+    #[doc(hidden)]
+    pub fn without_fraction(self) -> String {
+        let text = self.to_string();
+        format!("{}Z", text.split('.').next().unwrap_or_default())
+    }
 }
 
 impl fmt::Display for Timestamp {

@@ -2,15 +2,15 @@
 
 use actix_web::web::{Data, Json, Path};
 use actix_web::{HttpRequest, delete, get};
-use troupemq_mqtt::{GroupId, SubscriptionFilter};
+use troupemq_mqtt::GroupId;
 
 use super::paging::{After, Limit, Preview, page};
 use super::{Answer, module};
 use crate::rest::model::{
-    MessageView, Page, QueueItem, Removed, SharedSubscription, SharedSubscriptionResponse,
+    ListedQueue, MessageView, Page, Removed, SharedSubscription, SharedSubscriptionResponse,
 };
 use crate::rest::{ApiError, Caller, Module, Params};
-use crate::service::{Admin, QueueOwner};
+use crate::service::{Admin, QueueOwner, group_id};
 
 pub(super) fn routes() -> Module {
     module!(
@@ -25,10 +25,11 @@ pub(super) fn routes() -> Module {
 }
 
 /// List the fullest queues
-#[utoipa::path(tag = "Queues", params(Limit), responses((status = 200, description = "Fullest first.", body = Page<QueueItem>)))]
+#[utoipa::path(tag = "Queues", params(Limit), responses((status = 200, description = "Fullest first.", body = Page<ListedQueue>)))]
 #[get("/api/v1/mqtt/queues")]
-async fn list_queues(admin: Data<Admin>, limit: Params<Limit>) -> Answer<Page<QueueItem>> {
-    admin.fullest_queues(limit.get()?).await.map(Json)
+async fn list_queues(admin: Data<Admin>, limit: Params<Limit>) -> Answer<Page<ListedQueue>> {
+    let page = admin.fullest_queues(limit.get()?).await?;
+    Ok(Json(admin.with_grace_ends(page)))
 }
 
 /// Show a client's queued messages
@@ -166,13 +167,6 @@ pub(super) fn removed(caller: &Caller, removed: usize) -> Json<Removed> {
 }
 
 fn group(id: &str) -> Result<GroupId, ApiError> {
-    let parsed = SubscriptionFilter::parse(&id.into()).ok();
-    let group = parsed.and_then(|parsed| {
-        Some(GroupId {
-            share: parsed.share?,
-            filter: parsed.filter,
-        })
-    });
-    group
+    group_id(id)
         .ok_or_else(|| ApiError::invalid_path("id", "expected $share/<name>/<filter>, URL-encoded"))
 }

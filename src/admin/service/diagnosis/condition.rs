@@ -1,13 +1,14 @@
 //! The findings that are read from a client's present state instead of being recorded.
 
 use serde::{Deserialize, Serialize};
-use troupemq_core::replica::State;
 use troupemq_core::replica::session::StoredSession;
+use troupemq_core::replica::{QueueOwner, State};
 use troupemq_mqtt::QoS;
 use troupemq_server::actor::context::ServerContext;
 use troupemq_session::kubemq;
 
-use crate::rest::model::{ClientCounters, FindingKind, QueueKind};
+use super::grace::QueueInGracePeriod;
+use crate::rest::model::{ClientCounters, FindingKind, QueueKind, Timestamp};
 use crate::service::Admin;
 use crate::service::queues::stored;
 
@@ -23,6 +24,7 @@ pub(in crate::service) enum Condition {
         limit: u64,
         is_connected: bool,
     },
+    QueueInGracePeriod(QueueInGracePeriod),
     HoldingPublishers {
         messages: usize,
     },
@@ -71,12 +73,27 @@ impl Condition {
             &session.queue,
             &session.queue_head,
         )
-        .filter(|it| it.percent >= 100 && state.is_full(&session.client))?;
-        Some(Self::QueueFull {
-            messages: queue.messages,
-            limit: queue.max_messages,
-            is_connected: session.connection.is_some(),
-        })
+        .filter(|it| it.percent >= 100)?;
+        let messages = queue.messages;
+        let limit = queue.max_messages;
+        let is_connected = session.connection.is_some();
+        let end_ms = state.grace_end_ms(&QueueOwner::Session(session.client.clone()));
+        match end_ms.map(Timestamp) {
+            Some(ends_at) if ends_at > Timestamp::now() => {
+                Some(Self::QueueInGracePeriod(QueueInGracePeriod {
+                    messages,
+                    limit,
+                    is_connected,
+                    ends_at,
+                }))
+            }
+            None if !state.is_full(&session.client) => None,
+            Some(_) | None => Some(Self::QueueFull {
+                messages,
+                limit,
+                is_connected,
+            }),
+        }
     }
 
     pub(super) fn of_memory_queue(node: &ServerContext, messages: usize) -> Option<Self> {
@@ -139,7 +156,7 @@ impl Condition {
     pub(super) fn kind(&self) -> FindingKind {
         match self {
             Self::NotAcknowledging(_) => FindingKind::NotAcknowledging,
-            Self::QueueFull { .. } => FindingKind::QueueFull,
+            Self::QueueFull { .. } | Self::QueueInGracePeriod(_) => FindingKind::QueueFull,
             Self::HoldingPublishers { .. } => FindingKind::HoldingPublishers,
             Self::Qos0Subscriptions { .. } => FindingKind::Qos0Subscription,
             Self::UnreachableSubscriptions { .. } | Self::TopicsOff { .. } => {

@@ -5,6 +5,7 @@
 
 mod condition;
 mod decision;
+mod grace;
 pub(super) mod list;
 mod permissions;
 pub(super) mod survey;

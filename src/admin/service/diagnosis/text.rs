@@ -54,6 +54,7 @@ pub(super) fn of_present(condition: &Condition, last_at: Timestamp) -> ClientFin
             limit,
             is_connected,
         } => (*messages, queue_full(*messages, *limit, *is_connected)),
+        Condition::QueueInGracePeriod(queue) => (queue.messages, queue.text()),
         Condition::HoldingPublishers { messages } => (*messages, holding_publishers()),
         Condition::Qos0Subscriptions { count, first } => {
             (*count, qos0_subscriptions(*count, first))

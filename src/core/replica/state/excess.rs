@@ -236,11 +236,18 @@ impl State {
     /// Whether a session's queue has no room for another message of the size that it holds.
     #[doc(hidden)]
     pub fn is_full(&self, client: &ByteString) -> bool {
-        let owner = QueueOwner::Session(client.clone());
-        let last = self.queue_of(&owner).and_then(|queue| queue.entries.back());
+        self.is_queue_full(&QueueOwner::Session(client.clone()))
+    }
+
+    fn is_queue_full(&self, owner: &QueueOwner) -> bool {
+        let last = self.queue_of(owner).and_then(|queue| queue.entries.back());
         let bytes = usize::try_from(last.map_or(0, Slot::bytes)).unwrap_or(usize::MAX);
         let bounds = self.with_excess(self.queues.bounds(), false);
-        self.is_full_for(&owner, bytes, self.sessions.bounds_for(client, bounds))
+        let bounds = match owner {
+            QueueOwner::Session(client) => self.sessions.bounds_for(client, bounds),
+            QueueOwner::Group(group) => self.groups.bounds_for(group, bounds),
+        };
+        self.is_full_for(owner, bytes, bounds)
     }
 
     /// Whether an offline session's queue drops every published message until `until_ms` by the
@@ -295,6 +302,27 @@ impl State {
             can_grow: (is_early || is_offline) && self.excesses.shortage.is_none(),
             is_recovering: is_offline || period.has_returned,
         })
+    }
+
+    /// When a queue that takes messages beyond its limit will stop doing so, unless its subscriber
+    /// catches up. The time is by the local wall clock, and on an idle shard it can be in the past.
+    /// `None` if the queue is below its limit, or is full already.
+    #[doc(hidden)]
+    pub fn grace_end_ms(&self, owner: &QueueOwner) -> Option<u64> {
+        let (queue, head) = self.queue_and_head(owner)?;
+        let excess = self.excess_of(owner);
+        let len = self.len_for_limit(owner, queue, &excess);
+        if len < head.limit || self.grace(owner).is_none() || self.is_queue_full(owner) {
+            return None;
+        }
+        let clock = self.grace_clock();
+        // A subscriber that is catching up keeps its period for as long as it acknowledges.
+        let began_ms = excess
+            .period
+            .filter(|period| len >= period.peak || !clock.has_passed(period.began_ms))
+            .map_or(self.activity(owner, &excess).0, |period| period.began_ms);
+        let left_ms = (began_ms.saturating_add(clock.grace_ms)).saturating_sub(clock.now_ms);
+        Some(self.last_at_local_ms().saturating_add(left_ms))
     }
 
     /// The number of a queue's entries that do not count towards its limit, because of a burst.

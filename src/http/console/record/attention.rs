@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::clip;
+use crate::rest::model::Timestamp;
 
 /// Drops and failed logins are listed for this long.
 const RECENT_MINUTES: u64 = 5;
@@ -104,6 +105,43 @@ impl<T: AsRef<str>> FromIterator<T> for Names {
     }
 }
 
+/// The stored queues that are at least 80 % full.
+#[derive(Debug, Clone, Default)]
+pub struct FullQueues {
+    /// Those that have reached their limits, and take messages because of their grace periods.
+    in_grace: Names,
+    /// When the first of those periods ends. Its queue is the first in `in_grace`.
+    first_grace_end: Option<Timestamp>,
+    others: Names,
+}
+
+impl FullQueues {
+    pub fn add(&mut self, name: &str, grace_end: Option<Timestamp>) {
+        let Some(end) = grace_end else {
+            return self.others.add(name);
+        };
+        if self.first_grace_end.is_some_and(|first| first <= end) {
+            return self.in_grace.add(name);
+        }
+        self.first_grace_end = Some(end);
+        let Names { count, first } = &mut self.in_grace;
+        *count += 1;
+        first.insert(0, clip(name, TEXT_BYTES_MAX).into_owned());
+        first.truncate(NAMES_MAX);
+    }
+
+    fn grace_warning(&self) -> Option<String> {
+        let end = self.first_grace_end?.without_fraction();
+        let subject = match self.in_grace.count {
+            1 => "1 queue has reached its limit. Its grace period".to_owned(),
+            count => format!("{count} queues have reached their limits. The first grace period"),
+        };
+        Some(format!(
+            "{subject} ends at {end}, and messages are then dropped or refused. A receiver is offline or too slow."
+        ))
+    }
+}
+
 /// A sliding window over a counter. It keeps one entry for each sample in which the counter rose.
 #[derive(Debug, Default)]
 pub struct RecentIncrease {
@@ -136,7 +174,7 @@ impl RecentIncrease {
 /// `is_partial` says that a node's counts are missing, or were lost in a restart.
 pub fn list(
     nodes: &[(&str, &Conditions)],
-    full_stored_queues: &Names,
+    full_stored_queues: &FullQueues,
     is_partial: bool,
 ) -> Vec<Attention> {
     let mut all = Vec::new();
@@ -200,8 +238,14 @@ pub fn list(
         add(AttentionKind::PublishersHeldBack, message.to_owned(), slow);
     }
     let least = if is_partial { "At least " } else { "" };
-    let full =
-        || std::iter::once(full_stored_queues).chain(conditions().map(|it| &it.full_memory_queues));
+    if let Some(message) = full_stored_queues.grace_warning() {
+        let names = full_stored_queues.in_grace.first.clone();
+        add(AttentionKind::QueuesFull, message, names);
+    }
+    let full = || {
+        std::iter::once(&full_stored_queues.others)
+            .chain(conditions().map(|it| &it.full_memory_queues))
+    };
     let queues: u64 = full().map(|names| names.count).sum();
     if queues > 0 {
         let subject = if queues == 1 {
@@ -293,11 +337,9 @@ mod tests {
             ..Conditions::default()
         };
         assert!(serde_json::to_vec(&one).unwrap().len() < 2_000);
-        let all = list(
-            &[("n1", &one), ("n2", &other)],
-            &Names::from_iter(["stored"]),
-            false,
-        );
+        let mut stored = FullQueues::default();
+        stored.add("stored", None);
+        let all = list(&[("n1", &one), ("n2", &other)], &stored, false);
         let [slow, full, drops] = all.as_slice() else {
             panic!("{all:?}")
         };
@@ -310,11 +352,26 @@ mod tests {
             drops.message,
             "The broker dropped 3 messages in the last 5 minutes."
         );
-        let partial = list(&[("n2", &other)], &Names::default(), true);
+        let partial = list(&[("n2", &other)], &FullQueues::default(), true);
         assert_eq!(
             partial[1].message,
             "The broker dropped at least 2 messages in the last 5 minutes."
         );
+    }
+
+    #[test]
+    fn the_queue_whose_grace_period_ends_first_is_named_first() {
+        let mut stored = FullQueues::default();
+        for second in [9, 8, 7, 6, 5, 2, 3] {
+            stored.add(&format!("q{second}"), Some(Timestamp(second * 1_000)));
+        }
+        let all = list(&[], &stored, false);
+        let [item] = all.as_slice() else {
+            panic!("{all:?}")
+        };
+        assert_eq!(item.names, ["q2", "q5", "q6", "q7", "q8"]);
+        let expected = "7 queues have reached their limits. The first grace period ends at 1970-01-01T00:00:02Z,";
+        assert!(item.message.starts_with(expected), "{item:?}");
     }
 
     #[test]
@@ -329,7 +386,7 @@ mod tests {
         };
         let all = list(
             &[("n1", &Conditions::default()), ("n2", &node)],
-            &Names::default(),
+            &FullQueues::default(),
             false,
         );
         let expected = "n2 found damaged data: 2 repaired, 0 not repaired yet, 1 message lost. Check its disk.";

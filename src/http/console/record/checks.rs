@@ -7,13 +7,14 @@ use bytestring::ByteString;
 use prometheus::core::Collector;
 use troupemq_cluster::Cluster;
 use troupemq_core::replica::session::{Queue, QueueHead};
-use troupemq_core::replica::{ShardId, State, consumer};
+use troupemq_core::replica::{QueueOwner, ShardId, State, consumer};
 use troupemq_server::actor::context::memory::NEARLY_FULL_PERCENT;
 use troupemq_server::actor::mailbox::clock;
 use troupemq_server::consumer::{ConnectorState, ConnectorStatus};
 
-use super::attention::{Damage, FailingConnector, Names, RecentIncrease, TEXT_BYTES_MAX};
+use super::attention::{Damage, FailingConnector, FullQueues, RecentIncrease, TEXT_BYTES_MAX};
 use super::{Recorder, clip};
+use crate::rest::model::Timestamp;
 
 const CONNECTORS_MAX: usize = 20;
 const EXPIRING_FILES_MAX: usize = 20;
@@ -145,12 +146,12 @@ fn process_cpu_ms() -> Option<u64> {
 struct QueueScan {
     shard: u16,
     after: Option<ByteString>,
-    full: Names,
+    full: FullQueues,
 }
 
 impl QueueScan {
     /// Returns the full queues when a pass has ended.
-    fn step(&mut self, cluster: &Cluster) -> Option<Names> {
+    fn step(&mut self, cluster: &Cluster) -> Option<FullQueues> {
         for _ in 0..SESSIONS_PER_STEP / SESSIONS_PER_LOCK {
             if self.shard >= cluster.shards() {
                 return Some(std::mem::take(self).full);
@@ -174,11 +175,19 @@ impl QueueScan {
         let is_full = |queue: &Queue, head: &QueueHead| {
             queue.is_nearly_full(head) || queue.bytes() >= nearly_bytes
         };
+        let now = Timestamp::now();
+        let grace_end = |owner: QueueOwner| {
+            let end = state.grace_end_ms(&owner).map(Timestamp);
+            end.filter(|end| *end > now)
+        };
         if self.after.is_none() {
             let groups = state.groups().filter(|(id, it)| {
                 !consumer::is_internal(&id.share) && is_full(&it.queue, &it.queue_head)
             });
-            groups.for_each(|(id, _)| self.full.add(&id.full()));
+            for (id, _) in groups {
+                self.full
+                    .add(&id.full(), grace_end(QueueOwner::Group(id.clone())));
+            }
         }
         let mut sessions = state.stored_sessions_after(self.after.as_deref());
         let mut last = None;
@@ -187,7 +196,8 @@ impl QueueScan {
             if !consumer::is_internal(&session.client)
                 && is_full(&session.queue, &session.queue_head)
             {
-                self.full.add(&session.client);
+                let owner = QueueOwner::Session(session.client.clone());
+                self.full.add(&session.client, grace_end(owner));
             }
         }
         sessions.next().and(last).cloned()

@@ -38,7 +38,7 @@ use troupemq_server::service::ServiceContext;
 
 use super::Sources;
 use crate::rest::model::Timestamp;
-use attention::{Conditions, Names};
+use attention::{Conditions, FullQueues};
 use busiest::Sampler;
 use charts_file::ChartsFile;
 use connections::{Connections, End};
@@ -55,7 +55,7 @@ pub struct Recorder {
     old_failovers: Mutex<Vec<Failover>>,
     /// The last report of each node, including this one.
     pub conditions: Mutex<BTreeMap<NodeId, Conditions>>,
-    pub full_stored_queues: Mutex<Names>,
+    pub full_stored_queues: Mutex<FullQueues>,
     sources: Sources,
     sampler: Sampler,
     /// The files are `None` in the persistence mode `in-memory`.

@@ -152,7 +152,7 @@ pub(super) fn or_dash(value: Option<impl ToString>) -> String {
 
 /// `2020-07-20T14:59:50Z`.
 pub(super) fn time(at: Timestamp) -> String {
-    format!("{}Z", at.to_string().split('.').next().unwrap_or_default())
+    at.without_fraction()
 }
 
 /// `250 ms`, `1.5 s`, `3 min` or `26 h`.

@@ -147,6 +147,33 @@ fn only_expired_excess_gives_way() {
 }
 
 #[test]
+fn a_queue_takes_messages_until_the_announced_end_of_its_period() {
+    let owner = session("a");
+    for (mut bench, finished) in [(with_absence(false), 0), (shard(), 1)] {
+        send(&mut bench, &owner, 9, false);
+        assert_eq!(bench.state.grace_end_ms(&owner), None, "below the limit");
+        send(&mut bench, &owner, 3, false);
+        let end_ms = bench.state.grace_end_ms(&owner).unwrap();
+        // The connected subscriber acknowledges, but keeps falling behind.
+        while bench.state.last_at_local_ms() + 1_000 < end_ms {
+            assert_eq!(bench.state.grace_end_ms(&owner), Some(end_ms));
+            assert!(second(&mut bench, &owner, 2, finished));
+        }
+        bench.pass(1_000);
+        assert!(!second(&mut bench, &owner, 2, finished));
+        assert_eq!(bench.state.grace_end_ms(&owner), None, "full");
+    }
+}
+
+#[test]
+fn a_queue_without_room_announces_no_end_because_it_drops_already() {
+    let mut bench = with_absence(false);
+    send(&mut bench, &session("a"), 30, false);
+    set_shortage(&mut bench, Some(Shortage::Memory));
+    assert_eq!(bench.state.grace_end_ms(&session("a")), None);
+}
+
+#[test]
 fn a_period_ends_in_an_idle_shard() {
     let mut bench = with_absence(false);
     send(&mut bench, &session("a"), 30, false);

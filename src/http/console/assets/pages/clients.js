@@ -161,6 +161,10 @@ function fullest({ items }) {
           (queue) => [`${queue.percent} %`, meter(queue.percent, 100, "Use of the limit")],
           "number",
         ],
+        filling.some((queue) => queue.graceEndsAt) && [
+          "Drops messages from",
+          (queue) => time(queue.graceEndsAt),
+        ],
       ]),
     )
   );
