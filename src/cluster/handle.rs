@@ -701,7 +701,11 @@ impl Cluster {
 
     pub fn status(&self) -> ClusterStatus {
         let node = &self.inner.node;
-        let waiting_for = node.waiting();
+        // A node without its lease accepts connections, but reads nothing from them.
+        let is_stale = self.is_stale();
+        let waiting_for = node
+            .waiting()
+            .or_else(|| is_stale.then(|| ("its serving lease".to_owned(), wall_ms())));
         let members = node.meta.members().into_iter();
         ClusterStatus {
             node: node.id,
@@ -715,7 +719,7 @@ impl Cluster {
                 })
                 .collect(),
             groups: node.groups.iter().map(|group| group.status()).collect(),
-            ready: node.accepts_clients(),
+            ready: node.accepts_clients() && !is_stale,
             waiting_for,
         }
     }
@@ -743,6 +747,13 @@ impl Cluster {
             .transport
             .as_ref()
             .map_or_else(Vec::new, |transport| transport.links())
+    }
+
+    /// The smoothed round trip to each connected peer, by its name.
+    #[doc(hidden)]
+    pub fn round_trips(&self) -> BTreeMap<String, Duration> {
+        let transport = self.inner.node.transport.as_ref();
+        transport.map_or_else(BTreeMap::new, |transport| transport.round_trips())
     }
 
     /// Failover durations of all groups, in seconds.

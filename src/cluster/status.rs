@@ -14,8 +14,8 @@ pub struct ClusterStatus {
     /// (id, name, address, alive). Alive means alive in `meta` and connected to this node.
     pub members: Vec<(NodeId, String, String, bool)>,
     pub groups: Vec<GroupStatus>,
-    /// Whether clients may connect: this node is a member and has caught up, and every group has a
-    /// reachable leader.
+    /// Whether clients may connect: this node is a member, has caught up and holds its serving
+    /// lease, and every group has a reachable leader.
     pub ready: bool,
     /// What the node waits for before it is ready, and since when (wall clock, ms).
     pub waiting_for: Option<(String, u64)>,

@@ -19,7 +19,11 @@ pub mod addon_counter;
 mod backlog_metrics;
 mod compat;
 #[doc(hidden)]
+pub mod cpu_throttling;
+#[doc(hidden)]
 pub mod damage_metrics;
+#[doc(hidden)]
+pub mod delay_metrics;
 pub mod disk_metrics;
 mod distribution;
 pub mod event_log;

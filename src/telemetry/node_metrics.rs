@@ -9,6 +9,7 @@ use prometheus::{
 };
 
 use super::backlog_metrics::BacklogMetrics;
+use super::delay_metrics::DelayMetrics;
 use super::distribution::Distribution;
 use super::histogram::{Histogram, MESSAGES, SECONDS};
 use super::native_metrics::{added, counter};
@@ -55,6 +56,8 @@ pub struct NodeMetrics {
     quorum_margin: IntGauge,
     unreachable_voters: IntGauge,
     version: VersionMetrics,
+    #[doc(hidden)]
+    pub delays: DelayMetrics,
     shard_clock_skew: GaugeVec,
     shard_stored_bytes: IntGaugeVec,
     shard_outbox_bytes: IntGaugeVec,
@@ -214,6 +217,7 @@ impl NodeMetrics {
                 )?,
             )?,
             version: VersionMetrics::register(registry)?,
+            delays: DelayMetrics::register(registry)?,
             link_up: added(
                 registry,
                 IntGaugeVec::new(

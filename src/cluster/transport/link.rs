@@ -21,7 +21,7 @@ use super::bulk::Bulk;
 use super::frame::{Class, Framing, Inbound, Outbound, frame, log_damage, message_frames};
 use super::handshake::{self, HandshakeError, Introduction};
 use super::peer::Peer;
-use super::pings::Pings;
+use super::pings::{Pings, RoundTrip};
 use super::redial::Redial;
 use super::relay::{self, Connection};
 use super::{CallError, Transport, hints, tls};
@@ -61,6 +61,7 @@ pub(super) struct Link {
     encrypted: AtomicBool,
     contact_ms: AtomicU64,
     heard_ms: AtomicU64,
+    pub(super) round_trip: RoundTrip,
     /// Bytes written since the process started.
     sent_bytes: AtomicU64,
 }
@@ -233,6 +234,7 @@ impl Link {
 
     fn down(&self) {
         *self.queue.lock() = None;
+        self.round_trip.reset();
         *self.bulk.lock() = Bulk::default();
         self.queued_bytes.store(0, Ordering::Relaxed);
         self.calls.lock().clear();
@@ -539,9 +541,10 @@ async fn read_answers(
         match inbound {
             Inbound::Answer { id, response } => link.answered(id, response),
             Inbound::Pong => {
-                _ = link
-                    .heard_ms
-                    .fetch_max(pings.answer().unwrap_or(0), Ordering::AcqRel)
+                if let Some((sent_ms, round_trip)) = pings.answer() {
+                    link.heard_ms.fetch_max(sent_ms, Ordering::AcqRel);
+                    link.round_trip.observe(round_trip);
+                }
             }
         }
     }

@@ -477,6 +477,13 @@ impl Transport {
         peers.values().flat_map(of).collect()
     }
 
+    /// The round trip of each consensus link that is up, by the peer's name. The pings of a message
+    /// link wait behind its messages.
+    pub fn round_trips(&self) -> BTreeMap<String, Duration> {
+        let of = |peer: &Arc<Peer>| Some((peer.name.clone(), peer.consensus.round_trip.get()?));
+        self.peers.read().values().filter_map(of).collect()
+    }
+
     /// Stops dialing non-members that have been silent for `NON_MEMBER_MS_MAX`.
     pub fn forget_non_members(&self, members: &BTreeSet<NodeId>) {
         let is_gone = |peer: &Peer| !members.contains(&peer.id) && peer.is_gone(NON_MEMBER_MS_MAX);

@@ -84,6 +84,7 @@ pub(crate) fn call_with_details(
             zones,
             flushes,
             memory,
+            delays,
             cluster_version,
         } = serde_json::from_slice(&line)
             .map_err(|error| CallError::Protocol(error.to_string()))?;
@@ -95,6 +96,7 @@ pub(crate) fn call_with_details(
                     zones,
                     flushes,
                     memory,
+                    delays,
                     cluster_version,
                 });
             }

@@ -10,7 +10,7 @@ use tokio::sync::mpsc;
 use super::protocol::{Answer, Command, TEXT_BYTES_MAX};
 use super::report::StatusReport;
 use crate::edge::rest::LocalApi;
-use crate::edge::rest::model::{Flushes, MemoryReport};
+use crate::edge::rest::model::{Delays, Flushes, MemoryReport};
 
 /// The result of a command: a message for the operator, or an error that says what to do.
 pub type Outcome = Result<String, String>;
@@ -37,6 +37,11 @@ pub trait Handler: Send + Sync + 'static {
     /// Likewise for the memory.
     #[doc(hidden)]
     fn memory(&self) -> BTreeMap<String, MemoryReport> {
+        BTreeMap::new()
+    }
+    /// Likewise for the CPU throttling and the round trips.
+    #[doc(hidden)]
+    fn delays(&self) -> BTreeMap<String, Delays> {
         BTreeMap::new()
     }
     /// Takes the connections that begin with an HTTP request. `None` while the node starts.

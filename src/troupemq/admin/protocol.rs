@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::report::StatusReport;
-use crate::edge::rest::model::{Flushes, MemoryReport};
+use crate::edge::rest::model::{Delays, Flushes, MemoryReport};
 
 /// The protocol version. Client and node are usually the same binary, but may be different
 /// releases.
@@ -94,6 +94,9 @@ pub(crate) struct WithDetails<T> {
     /// Likewise for the memory.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) memory: BTreeMap<String, MemoryReport>,
+    /// Likewise for the CPU throttling and the round trips.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) delays: BTreeMap<String, Delays>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) cluster_version: Option<u16>,
 }
@@ -105,6 +108,7 @@ impl<T> From<T> for WithDetails<T> {
             zones: BTreeMap::new(),
             flushes: BTreeMap::new(),
             memory: BTreeMap::new(),
+            delays: BTreeMap::new(),
             cluster_version: None,
         }
     }

@@ -106,11 +106,12 @@ async fn answer(stream: UnixStream, handler: Arc<dyn Handler>) -> io::Result<()>
         Ok(request) => request.command,
         Err(error) => return send(&mut write, &Line::Failed { error }).await,
     };
-    let (zones, flushes, memory, cluster_version) = if command == Command::Status {
+    let (zones, flushes, memory, delays, cluster_version) = if command == Command::Status {
         (
             handler.zones(),
             handler.flushes(),
             handler.memory(),
+            handler.delays(),
             handler.cluster_version(),
         )
     } else {
@@ -137,6 +138,7 @@ async fn answer(stream: UnixStream, handler: Arc<dyn Handler>) -> io::Result<()>
             zones,
             flushes,
             memory,
+            delays,
             cluster_version,
         },
     )

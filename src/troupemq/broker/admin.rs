@@ -19,7 +19,7 @@ use crate::admin::{Command, Handler, Outcome, Progress, listing};
 use crate::cluster::{Cluster, Loss, MemberStatus, RemoveError, node_id};
 use crate::edge::admin::{Admin, BanTarget};
 use crate::edge::rest::LocalApi;
-use crate::edge::rest::model::{Flushes, MemoryReport, Timestamp};
+use crate::edge::rest::model::{Delays, Flushes, MemoryReport, Timestamp};
 
 use super::POLL;
 use super::health::NodeHealth;
@@ -165,6 +165,10 @@ impl Handler for NodeAdmin {
         Flushes::by_member(&self.node)
     }
 
+    fn delays(&self) -> BTreeMap<String, Delays> {
+        Delays::by_member(&self.node)
+    }
+
     fn memory(&self) -> BTreeMap<String, MemoryReport> {
         MemoryReport::by_member(&self.node)
     }
@@ -289,7 +293,7 @@ impl Handler for NodeAdmin {
                 Command::Queues { top } => service
                     .fullest_known_queues((*top).clamp(1, listing::QUEUES_MAX))
                     .await
-                    .map(|page| listing::queues(&page.items)),
+                    .map(|page| listing::queues(&service.with_grace_ends(page).items)),
                 _ => return None,
             };
             Some(text.map_err(|error| error.to_string()))

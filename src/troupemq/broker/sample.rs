@@ -246,6 +246,7 @@ impl Sampled for Sampler {
                 .outbox_events_untaken
                 .set(gauge(cluster.unconsumed_events()));
             metrics.vitals.set_links(&cluster.links());
+            metrics.vitals.delays.sample(&cluster.round_trips());
             metrics.vitals.set_sent_frames(cluster.sent_frames());
             cluster
                 .local_shards()

@@ -186,11 +186,13 @@ pub(super) fn run_with_details(
             zones,
             flushes,
             memory,
+            delays,
             cluster_version,
         }) => {
             let status = ClusterWithZones::new(*report, zones)
                 .with_flushes(flushes)
                 .with_memory(memory)
+                .with_delays(delays)
                 .with_cluster_version(cluster_version);
             let text = if json {
                 serde_json::to_string_pretty(&status).unwrap_or_default()
@@ -350,7 +352,10 @@ fn write_members(out: &mut String, status: &ClusterWithZones) {
     } else {
         ("ZONE", "-")
     };
+    let own_delays = status.delays.get(&status.cluster.report.node);
     let members = status.cluster.report.members.iter().map(|member| {
+        let round_trip = own_delays.and_then(|it| it.rtt.get(&member.name));
+        let throttled = status.delays.get(&member.name).and_then(|it| it.throttled);
         [
             member.name.clone(),
             if member.address.is_empty() {
@@ -368,6 +373,8 @@ fn write_members(out: &mut String, status: &ClusterWithZones) {
                 .flushes
                 .get(&member.name)
                 .map_or_else(|| "-".to_owned(), |it| format!("{:.1}ms", it.milliseconds)),
+            round_trip.map_or_else(|| "-".to_owned(), |ms| format!("{ms:.1}ms")),
+            throttled.map_or_else(|| "-".to_owned(), |percent| format!("{percent}%")),
             zones
                 .get(&member.name)
                 .map_or(no_zone, String::as_str)
@@ -384,6 +391,8 @@ fn write_members(out: &mut String, status: &ClusterWithZones) {
             "PROTOCOL",
             "INCARNATION",
             "FLUSH",
+            "RTT",
+            "THROTTLED",
             zone_head,
         ],
         members,
@@ -580,11 +589,13 @@ mod tests {
             .clone()
             .with_flushes(serde_json::from_str(flushes).unwrap());
         detailed.zones.insert("node1".to_owned(), "a".to_owned());
+        let delays = r#"{"node1": {"throttled": 90, "rtt": {"a-longer-name": 10.04}}}"#;
+        detailed.delays = serde_json::from_str(delays).unwrap();
         let zoned = table(&detailed);
         for end in [
-            "INCARNATION  FLUSH  ZONE",
-            "2..3      0            4.2ms  a",
-            "-         0            -      -",
+            "INCARNATION  FLUSH  RTT     THROTTLED  ZONE",
+            "2..3      0            4.2ms  -       90%        a",
+            "-         0            -      10.0ms  -          -",
         ] {
             assert!(
                 zoned.lines().any(|line| line.ends_with(end)),
@@ -599,8 +610,8 @@ mod tests {
             "quorum   1 of 2 voters reachable, margin -1",
             "warning  a cluster of two nodes tolerates no failure; add a third node",
             "warning  settings differ",
-            "node1          node1:7000          alive  1.2.3    2..3      0            -",
-            "a-longer-name  a-longer-name:7000  dead   -        -         0            -",
+            "node1          node1:7000          alive  1.2.3    2..3      0            -      -    -",
+            "a-longer-name  a-longer-name:7000  dead   -        -         0            -      -    -",
             "meta   none    0     node1,node2 (node6)  0    0        0",
         ] {
             assert!(

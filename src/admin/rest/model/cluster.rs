@@ -148,7 +148,7 @@ pub struct NodeItem {
     pub leads: Vec<String>,
 }
 
-/// The cluster as one node sees it, with the members' zones, flush times and memory.
+/// The cluster as one node sees it, with the members' zones, flush times, delays and memory.
 #[doc(hidden)]
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[non_exhaustive]
@@ -164,6 +164,9 @@ pub struct ClusterWithZones {
     /// By the member's name. It lacks members that are unreachable or run an older release.
     #[serde(default)]
     pub memory: BTreeMap<String, MemoryReport>,
+    /// By the member's name. It lacks the same members as `memory`.
+    #[serde(default)]
+    pub delays: BTreeMap<String, Delays>,
     /// The version of the data formats and features that the cluster uses.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster_version: Option<u16>,
@@ -176,6 +179,7 @@ impl ClusterWithZones {
             zones,
             flushes: BTreeMap::new(),
             memory: BTreeMap::new(),
+            delays: BTreeMap::new(),
             cluster_version: None,
         }
     }
@@ -188,6 +192,11 @@ impl ClusterWithZones {
     #[must_use]
     pub fn with_memory(self, memory: BTreeMap<String, MemoryReport>) -> Self {
         Self { memory, ..self }
+    }
+
+    #[must_use]
+    pub fn with_delays(self, delays: BTreeMap<String, Delays>) -> Self {
+        Self { delays, ..self }
     }
 
     #[must_use]
@@ -222,6 +231,36 @@ impl Flushes {
                     saturated: time.saturated,
                 };
                 (name, flushes)
+            })
+            .collect()
+    }
+}
+
+/// The delays that come from a node's CPU limit and from the network.
+#[doc(hidden)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Delays {
+    /// The percentage of the scheduler's periods of the last ten seconds in which the node used up its CPU limit.
+    /// Null if it has no limit.
+    pub throttled: Option<u64>,
+    /// The smoothed round trip from the node to each connected peer, in milliseconds.
+    pub rtt: BTreeMap<String, f64>,
+}
+
+impl Delays {
+    pub fn by_member(node: &ServerContext) -> BTreeMap<String, Self> {
+        flush_times::delays_of_members(node)
+            .map(|(name, measured)| {
+                let round_trips = measured.round_trips_us.into_iter();
+                let delays = Self {
+                    throttled: measured.throttled_percent,
+                    rtt: round_trips
+                        .map(|(peer, us)| (peer, us as f64 / 1000.0))
+                        .collect(),
+                };
+                (name, delays)
             })
             .collect()
     }

@@ -8,7 +8,7 @@ use utoipa::{IntoParams, IntoResponses};
 
 use super::{Answer, module};
 use crate::rest::model::{
-    ClusterWithZones, CommandResponse, MemoryReport, NodeItem, NodeWithZone, Page,
+    ClusterWithZones, CommandResponse, Delays, MemoryReport, NodeItem, NodeWithZone, Page,
 };
 use crate::rest::{ApiError, Module, Params};
 use crate::service::{Admin, ClusterCommand};
@@ -95,6 +95,7 @@ async fn get_cluster(admin: Data<Admin>, query: Params<NodeQuery>) -> Answer<Clu
         ClusterWithZones::new(admin.status_of(query.node.as_deref()).await?, admin.zones())
             .with_flushes(admin.flushes())
             .with_memory(MemoryReport::by_member(admin.node()))
+            .with_delays(Delays::by_member(admin.node()))
             .with_cluster_version(Some(admin.cluster_version())),
     ))
 }

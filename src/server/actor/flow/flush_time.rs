@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::replica::NodeId;
 
 /// The figures cover this time. A node's report is ignored after as long.
-const WINDOW_MS: u64 = 10_000;
+pub(super) const WINDOW_MS: u64 = 10_000;
 /// The nodes take turns in a commit, so even a volume that limits it pauses.
 const BUSY_PERCENT: f64 = 50.0;
 /// Network SSDs are faster than this, unless they are throttled.
@@ -93,21 +93,29 @@ impl FlushMeter {
     }
 }
 
-/// The last report of each node, including this one, with the monotonic time of its arrival.
-#[derive(Debug, Default)]
-pub struct FlushReports(Mutex<BTreeMap<NodeId, (FlushTime, u64)>>);
+pub type FlushReports = Reports<FlushTime>;
 
-impl FlushReports {
-    pub fn insert(&self, node: NodeId, time: FlushTime, mono_ms: u64) {
+/// The last report of each node, including this one, with the monotonic time of its arrival.
+#[derive(Debug)]
+pub struct Reports<T>(Mutex<BTreeMap<NodeId, (T, u64)>>);
+
+impl<T> Default for Reports<T> {
+    fn default() -> Self {
+        Self(Mutex::default())
+    }
+}
+
+impl<T: Clone> Reports<T> {
+    pub fn insert(&self, node: NodeId, report: T, mono_ms: u64) {
         let mut reports = self.0.lock();
         reports.retain(|_, (_, at_ms)| mono_ms < *at_ms + WINDOW_MS);
-        reports.insert(node, (time, mono_ms));
+        reports.insert(node, (report, mono_ms));
     }
 
     /// `None` if the node has not reported recently.
-    pub fn get(&self, node: NodeId, mono_ms: u64) -> Option<FlushTime> {
-        let (time, at_ms) = *self.0.lock().get(&node)?;
-        (mono_ms < at_ms + WINDOW_MS).then_some(time)
+    pub fn get(&self, node: NodeId, mono_ms: u64) -> Option<T> {
+        let (report, at_ms) = self.0.lock().get(&node)?.clone();
+        (mono_ms < at_ms + WINDOW_MS).then_some(report)
     }
 }
 

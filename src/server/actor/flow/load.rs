@@ -5,7 +5,8 @@
 use parking_lot::Mutex;
 
 use super::credits::Credits;
-use super::flush_time::FlushReports;
+use super::delays::Delays;
+use super::flush_time::{FlushReports, Reports};
 use super::loop_lag::LoopLags;
 
 /// The highest level.
@@ -133,6 +134,7 @@ pub struct Load {
     pub credits: Credits,
     #[doc(hidden)]
     pub flushes: FlushReports,
+    pub(crate) delays: Reports<Delays>,
     pub(crate) meter: Mutex<Meter>,
 }
 

@@ -3,6 +3,8 @@
 
 pub(crate) mod cluster_budget;
 pub mod credits;
+#[doc(hidden)]
+pub mod delays;
 pub mod disk_budget;
 pub(crate) mod excess_room;
 #[doc(hidden)]

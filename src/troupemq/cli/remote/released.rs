@@ -95,7 +95,7 @@ pub(in crate::cli) fn add_url_options(program: clap::Command) -> clap::Command {
                 "ban" | "queues" => json.clone(),
                 _ => return command,
             };
-            let help = "Use the REST API at this URL instead of the local node's socket. If there is no --data and no node runs in ./data, it defaults to TROUPEMQ_URL, or http://127.0.0.1:8888";
+            let help = "Use the REST API at this URL instead of the local node's socket. If there is no --data and ./data is not a node's data directory, it defaults to TROUPEMQ_URL, or http://127.0.0.1:8888";
             let command =
                 ApiArgs::augment_args(command).arg(added.global(true).help_heading("REST API"));
             command.mut_args(|argument| {
@@ -135,8 +135,8 @@ pub(in crate::cli) fn ban_add(matches: &ArgMatches) -> Option<Result<Invocation,
     }))
 }
 
-/// Sends a released command to the REST API if it has `--url`, or if it has no `--data` and no node
-/// runs in `./data`.
+/// Sends a released command to the REST API if it has `--url`, or if it has no `--data` and `./data` is
+/// not a node's data directory.
 pub(in crate::cli) fn invocation(command: Command, matches: &ArgMatches) -> Invocation {
     invocation_with(command, matches, ApiArgs::replaces_socket)
 }
@@ -201,7 +201,7 @@ pub(super) fn run(
         replaces_socket,
     }: WithUrl,
 ) -> ExitCode {
-    // A script for a local node that has stopped must not drain or remove another one.
+    // A script that runs in the wrong directory must not drain or remove another node.
     if replaces_socket
         && matches!(&task, Task::Cluster { command, node: None } if changes_receiver(command))
     {
@@ -254,6 +254,7 @@ fn call_cluster(
                 zones,
                 flushes,
                 memory,
+                delays,
                 cluster_version,
                 ..
             } = parse(&report)?;
@@ -262,6 +263,7 @@ fn call_cluster(
                 zones,
                 flushes,
                 memory,
+                delays,
                 cluster_version,
             });
         }
