@@ -83,6 +83,8 @@ pub async fn drive(command: &mut Command, nodes: &mut [Node]) {
             "kill node3" => nodes[2].kill(),
             "start node3" => nodes[2].start(),
             "kill node1" => nodes[0].kill(),
+            "pause node1" => nodes[0].signal(Signal::STOP),
+            "resume node1" => nodes[0].signal(Signal::CONT),
             "reload node1" => {
                 nodes[0].signal(Signal::HUP);
                 continue;

@@ -5,8 +5,10 @@ pub mod browser;
 mod cluster_events;
 mod commands;
 mod live;
+mod mistakes;
 mod quick_start;
 mod records;
+mod warnings;
 
 use std::net::SocketAddr;
 use std::sync::Mutex;

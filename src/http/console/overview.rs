@@ -13,12 +13,12 @@ use troupemq_server::actor::mailbox::clock;
 use utoipa::ToSchema;
 
 use super::record::attention::{self, Attention, AttentionKind};
-use super::record::samples::{Rates, Reading};
+use super::record::samples::{ConnectRates, Rates, Reading};
 use super::record::timeline::{Failover, FailoverCause};
 use super::record::{Recorder, connections_by_node};
 use crate::admin::Admin;
 use crate::rest::ApiError;
-use crate::rest::model::{Flushes, MemoryReport};
+use crate::rest::model::{Delays, Flushes, MemoryReport};
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
@@ -44,10 +44,14 @@ pub(super) struct OverviewResponse {
     overview: Overview,
     /// Most urgent first. `health` describes only the nodes, so it can be `HEALTHY` although this list has items.
     attention: Vec<Attention>,
+    /// Nodes of an older release do not add to it.
+    connects_per_second: ConnectRates,
     /// The CPU use of each node that reports it. 100 is one core.
     cpu_percent: BTreeMap<String, u64>,
     /// The flush time of each node that reports it.
     flushes: BTreeMap<String, Flushes>,
+    /// The CPU throttling and the round trips of each node that reports them.
+    delays: BTreeMap<String, Delays>,
     /// The memory of each node that reports it.
     memory: BTreeMap<String, MemoryReport>,
     /// Nodes that have not reported recently. Rates, in-memory queues and `attention` lack their part.
@@ -55,7 +59,7 @@ pub(super) struct OverviewResponse {
     missing_nodes: Vec<String>,
 }
 
-/// `DEGRADED` means that the cluster works although a node is out of service. `DOWN` means that the
+/// `DEGRADED` means that the cluster works although a node is out of service or catching up. `DOWN` means that the
 /// answering node reaches no majority, or that a group has no leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
@@ -199,6 +203,7 @@ fn overview(recorder: &Recorder, cluster: &Cluster) -> OverviewResponse {
     let has_lost_counts = recorder.possible_failovers().iter().any(lost_counts);
     let samples = recorder.samples.lock();
     let (per_second, queued_in_memory) = samples.sums(now_ms);
+    let connects_per_second = samples.connects(now_ms);
     totals.queued += queued_in_memory;
     let node = |(member, (_, connections)): (&MemberStatus, (NodeId, Option<u64>))| OverviewNode {
         name: member.name.clone(),
@@ -225,6 +230,7 @@ fn overview(recorder: &Recorder, cluster: &Cluster) -> OverviewResponse {
         &nodes,
         &groups,
         status.waiting_for.map(|(what, _)| what).as_deref(),
+        cluster.is_stale(),
     );
     let full_stored_queues = recorder.full_stored_queues.lock().clone();
     let conditions = recorder.conditions.lock();
@@ -241,6 +247,8 @@ fn overview(recorder: &Recorder, cluster: &Cluster) -> OverviewResponse {
             &full_stored_queues,
             has_lost_counts || reports.len() < nodes.len(),
         ),
+        connects_per_second,
+        delays: Delays::by_member(recorder.context.node()),
         cpu_percent: reports
             .iter()
             .filter_map(|(name, it)| Some(((*name).to_owned(), it.cpu_percent?)))
@@ -362,6 +370,7 @@ fn assess(
     nodes: &[OverviewNode],
     groups: &[OverviewGroup],
     waiting_for: Option<&str>,
+    is_stale: bool,
 ) -> (Health, String) {
     let out_of_service = nodes.iter().filter(|node| node.state != NodeState::Up);
     let problems: String = out_of_service
@@ -399,6 +408,14 @@ fn assess(
             ),
         );
     }
+    if is_stale {
+        return (
+            Health::Degraded,
+            format!(
+                "{problems}This node is catching up with the others, so its figures may be out of date."
+            ),
+        );
+    }
     let more = if problems.is_empty() { "" } else { " more" };
     let tolerance = match margin {
         0 if nodes.len() == 1 => "A single node has no replica to fail over to.".to_owned(),
@@ -433,7 +450,7 @@ mod tests {
     }
 
     /// Each letter is a node, and capitals are up. The first one leads.
-    fn assessed(letters: &str) -> (Health, String) {
+    fn assessed(letters: &str, is_stale: bool) -> (Health, String) {
         let member = |(id, letter): (u64, char)| {
             let up = letter.is_uppercase();
             MemberStatus {
@@ -456,6 +473,7 @@ mod tests {
             &members.iter().map(node).collect::<Vec<_>>(),
             &[group(&status, &members)],
             None,
+            is_stale,
         )
     }
 
@@ -494,8 +512,13 @@ mod tests {
             ),
             ("", Health::Down, "This node is waiting for its cluster."),
         ] {
-            assert_eq!(assessed(letters), (health, summary.to_owned()));
+            assert_eq!(assessed(letters, false), (health, summary.to_owned()));
         }
+    }
+
+    #[test]
+    fn a_node_without_its_lease_does_not_report_a_healthy_cluster() {
+        assert_eq!(assessed("ABC", true).0, Health::Degraded);
     }
 
     #[test]

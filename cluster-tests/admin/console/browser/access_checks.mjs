@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { createRequire } from "node:module";
 
-import { brokers, button, confirm, inspect, logIn, main, open, origin, page, region, run, sees } from "./page.mjs";
+import { ask, brokers, button, confirm, inspect, logIn, main, open, origin, page, region, run, sees } from "./page.mjs";
 import { MARKUP } from "./plant.mjs";
 
 const mqtt = createRequire(import.meta.url)("mqtt");
@@ -128,6 +128,18 @@ async function importNames() {
   await (await mqtt.connectAsync(brokers[0], { username: "tram-1", password, reconnectPeriod: 0 })).endAsync();
 }
 
+async function frozenNode() {
+  await open("Overview");
+  await sees("The node is up");
+  await ask("pause node1");
+  await sees("The node has not answered yet");
+  await sees("No answer", page.getByRole("banner"));
+  assert.equal(await main.getByText("The node is up").isVisible(), false, "stale data shows as healthy");
+  await inspect("stale");
+  await ask("resume node1");
+  await sees("The node is up");
+}
+
 await run(async () => {
   await firstDevice();
   await diagnose();
@@ -135,4 +147,5 @@ await run(async () => {
   await restoreDeletedUser();
   await deleteAbandonedSession();
   await importNames();
+  await frozenNode();
 });

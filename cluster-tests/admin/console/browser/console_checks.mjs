@@ -52,6 +52,10 @@ async function attention() {
   await list.getByRole("link", { name: "tablet-warehouse" }).waitFor();
   await sees(/Connector webhook-erp is failing on node\d with 57 messages waiting/, list);
   await sees(/\d warnings/, page.getByRole("banner"));
+  await sees(/^Accepted \d/, main.locator(".legend"));
+  const memory = await region("Memory").getByText(/^Used on /).locator("..").innerText();
+  assert.match(memory, /[MG]iB of/);
+  await isStacked();
   await inspect("attention");
   await list.getByRole("link", { name: "Connectors" }).click();
   await sees("It keeps retrying");
@@ -60,6 +64,11 @@ async function attention() {
   await main.getByRole("link", { name: "Messages" }).click();
   await sees("20 of 57");
   await inspect("backlog");
+}
+
+/** Nodes with equal numbers of clients must not hide each other. */
+function isStacked() {
+  return page.waitForFunction(() => new Set([...document.querySelectorAll(".stacked .line")].map((line) => line.getBBox().y)).size === 3);
 }
 
 async function sortAndExport() {

@@ -4,7 +4,8 @@ import { h, patch, svg } from "./dom.js";
 import * as format from "./format.js";
 
 /** @typedef {{name: string, values: (number | null)[]}} Line A value is `null` if it is unknown. */
-/** @typedef {[time: number, value: number]} Point */
+/** @typedef {[time: number, value: number, base: number]} Point */
+/** @typedef {{values: (number | null)[], bases: number[]}} Band A line as it is drawn, and the lower edge of its area. */
 /**
  * Times are in seconds since the Unix epoch. A mark is an event to point out.
  * @typedef {{from: number, to: number, step: number, times: number[], lines: Line[], marks: {at: number, text: string}[]}} Data
@@ -20,12 +21,12 @@ const DAY_SECONDS = 86_400;
 /**
  * @param {string} title
  * @param {AbortSignal} signal
- * @param {(value: number) => string} [unit]
+ * @param {boolean} [isStacked] Draws each line on top of those before it, so that the last one is the total.
  */
-export function chart(title, signal, unit) {
+export function chart(title, signal, isStacked = false) {
   const legend = h("ul", { class: "legend" });
   const plot = h("div", {
-    class: "plot",
+    class: isStacked ? "plot stacked" : "plot",
     tabindex: 0,
     role: "group",
     "aria-label": `${title}. Arrow keys select a moment.`,
@@ -39,7 +40,9 @@ export function chart(title, signal, unit) {
     if (!data || plot.clientWidth === 0) return;
     const { from, to, step, times, lines, marks } = data;
     const right = plot.clientWidth - 4;
-    const levels = ticks(Math.max(...lines.flatMap((line) => line.values.map(Number)), 0) || 4);
+    const bands = bandsOf(times, lines, isStacked);
+    const highest = Math.max(...bands.flatMap((band) => band.values.map(Number)), 0);
+    const levels = ticks(highest || 4);
     const top = levels[levels.length - 1];
     const x = (/** @type {number} */ time) =>
       Math.round(LEFT + (Math.max(time - from, 0) / (to - from)) * (right - LEFT));
@@ -50,14 +53,19 @@ export function chart(title, signal, unit) {
       svg("line", { class: style, x1: x(time), x2: x(time), y1: TOP, y2: BOTTOM });
     const corners = (/** @type {Point[]} */ run) =>
       run.map(([time, value]) => `${x(time)} ${y(value)}`).join("L");
+    const floor = (/** @type {Point[]} */ run) =>
+      run
+        .map(([time, , base]) => `L${x(time)} ${y(base)}`)
+        .reverse()
+        .join("");
     // "h0" makes a single sample a dot.
-    const stroke = (/** @type {Line} */ line) =>
-      runs(times, line, step)
+    const stroke = (/** @type {Band} */ band) =>
+      runs(times, band, step)
         .map((run) => `M${corners(run)}h0`)
         .join("");
-    const area = (/** @type {Line} */ line) =>
-      runs(times, line, step)
-        .map((run) => `M${corners(run)}V${BOTTOM}H${x(run[0][0])}z`)
+    const area = (/** @type {Band} */ band) =>
+      runs(times, band, step)
+        .map((run) => `M${corners(run)}${floor(run)}z`)
         .join("");
     const labels = right > 440 ? 5 : 3;
     const visible = marks.filter((mark) => mark.at >= from);
@@ -71,7 +79,7 @@ export function chart(title, signal, unit) {
           svg(
             "text",
             { x: LEFT - 6, y: y(value) + 4, "text-anchor": "end" },
-            (unit ?? format.compact)(value),
+            format.compact(value),
           ),
         ]),
         Array.from({ length: labels }, (_, n) => {
@@ -96,15 +104,15 @@ export function chart(title, signal, unit) {
             text,
           );
         }),
-        lines.map((line, n) => svg("path", { class: `area colour${n % COLOURS}`, d: area(line) })),
-        lines
-          .map((line, n) => svg("path", { class: `line colour${n % COLOURS}`, d: stroke(line) }))
+        bands.map((band, n) => svg("path", { class: `area colour${n % COLOURS}`, d: area(band) })),
+        bands
+          .map((band, n) => svg("path", { class: `line colour${n % COLOURS}`, d: stroke(band) }))
           .reverse(),
         selected !== undefined && index >= 0 && rule(times[index], "cursor"),
       ),
     );
     const value = (/** @type {Line} */ { values }) =>
-      index < 0 ? "–" : values[index] === null ? "unknown" : (unit ?? format.number)(values[index]);
+      index < 0 ? "–" : values[index] === null ? "unknown" : format.number(values[index]);
     patch(
       legend,
       lines.map((line, n) =>
@@ -163,18 +171,33 @@ function ticks(highest) {
 }
 
 /**
+ * @param {number[]} times
+ * @param {Line[]} lines
+ * @param {boolean} isStacked
+ * @returns {Band[]}
+ */
+function bandsOf(times, lines, isStacked) {
+  let sums = times.map(() => 0);
+  return lines.map(({ values }) => {
+    const bases = sums;
+    if (isStacked) sums = bases.map((base, n) => base + Number(values[n]));
+    return { bases, values: values.map((value, n) => (value === null ? null : bases[n] + value)) };
+  });
+}
+
+/**
  * Splits a line at each gap in the samples and at each unknown value.
  * @param {number[]} times
- * @param {Line} line
+ * @param {Band} band
  * @param {number} step
  */
-function runs(times, { values }, step) {
+function runs(times, { values, bases }, step) {
   /** @type {Point[][]} */
   const all = [];
   for (const [n, value] of values.entries()) {
     if (value === null) continue;
     if (n === 0 || values[n - 1] === null || times[n] - times[n - 1] > step + 2) all.push([]);
-    all[all.length - 1].push([times[n], value]);
+    all[all.length - 1].push([times[n], value, bases[n]]);
   }
   return all;
 }

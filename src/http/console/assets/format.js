@@ -29,6 +29,15 @@ export function bytes(value) {
   return `${number(power === 0 ? Math.round(scaled) : scaled)} ${["B", "kB", "MB", "GB", "TB"][power]}`;
 }
 
+/**
+ * Memory is in binary units, like the limits of containers.
+ * @param {number} value
+ */
+export function memory(value) {
+  const power = Math.max(0, Math.min(4, Math.floor(Math.log2(value) / 10)));
+  return `${number(value / 1024 ** power)} ${["B", "KiB", "MiB", "GiB", "TiB"][power]}`;
+}
+
 /** @param {number} ms */
 export function duration(ms) {
   if (ms < 1000) return `${Math.max(0, Math.round(ms))} ms`;

@@ -118,6 +118,49 @@ export function flushTime({ flushes = {} }, node) {
 }
 
 /**
+ * @param {Overview} overview
+ * @param {string} from
+ * @param {string} to
+ */
+export function roundTrip({ delays = {} }, from, to) {
+  const all = Object.hasOwn(delays, from) ? delays[from].rtt : {};
+  return Object.hasOwn(all, to)
+    ? h("data", { value: all[to], title: `From ${from}` }, `${all[to].toFixed(1)} ms`)
+    : dim("–");
+}
+
+/**
+ * How often a node has used up its CPU limit, or `null` if it has none.
+ * @param {Overview} overview
+ * @param {string} node
+ */
+export function throttling({ delays = {} }, node) {
+  const percent = Object.hasOwn(delays, node) ? delays[node].throttled : null;
+  if (percent === null) return null;
+  return h(
+    "data",
+    { value: percent, title: "How often it used up its CPU limit in the last 10 seconds" },
+    percent > 0 ? badge("warn", `${percent} %`) : "0 %",
+  );
+}
+
+/**
+ * The same figure as in the memory card. A node of an older release reports only its resident memory.
+ * @param {Overview} overview
+ * @param {ClusterNode} node
+ */
+export function memoryUse({ memory = {} }, { name, reading }) {
+  if (!reading) return dim("unknown");
+  const bytes = Object.hasOwn(memory, name) ? memory[name].used : reading.memoryBytes;
+  return bytes ? memorySize(bytes) : "–";
+}
+
+/** @param {number} bytes */
+function memorySize(bytes) {
+  return h("data", { value: bytes }, format.memory(bytes));
+}
+
+/**
  * Describes the fullest node, because that one decides what the cluster refuses.
  * @param {Overview} overview
  */
@@ -131,12 +174,15 @@ export function memoryCard({ memory = {} }) {
   const sizes = Object.entries(parts)
     .filter(([, bytes]) => bytes > 0)
     .sort(([, a], [, b]) => b - a)
-    .map(([kind, bytes]) => [format.words(kind), size(bytes)]);
+    .map(([kind, bytes]) => [format.words(kind), memorySize(bytes)]);
   return card(
     "Memory",
     facts([
-      ["Memory mark", [`${percent} % of `, size(mark), meter(counted, mark, "Memory mark")]],
-      [`Used on ${name}`, [size(used), " of ", size(limit), meter(used, limit, "Memory limit")]],
+      ["Memory mark", [`${percent} % of `, memorySize(mark), meter(counted, mark, "Memory mark")]],
+      [
+        `Used on ${name}`,
+        [memorySize(used), " of ", memorySize(limit), meter(used, limit, "Memory limit")],
+      ],
       ...sizes,
     ]),
     full && badge("bad", "Full"),
@@ -182,17 +228,23 @@ export function nodeTable(overview, ...more) {
     ["In/s", measured((reading) => format.number(reading.perSecond.messagesIn)), "number"],
     ["Out/s", measured((reading) => format.number(reading.perSecond.messagesOut)), "number"],
     ["CPU", (node) => cpu(overview, node.name), "number"],
-    [
-      "Memory",
-      measured((reading) => (reading.memoryBytes ? size(reading.memoryBytes) : "–")),
+    overview.nodes.some((node) => throttling(overview, node.name)) && [
+      "Throttled",
+      (node) => throttling(overview, node.name) ?? dim("–"),
       "number",
     ],
+    ["Memory", (node) => memoryUse(overview, node), "number"],
     [
       "Disk free",
       measured((reading) => (reading.diskSizeBytes ? size(reading.diskFreeBytes) : "–")),
       "number",
     ],
     ["Flush", (node) => flushTime(overview, node.name), "number"],
+    overview.nodes.length > 1 && [
+      "RTT",
+      (node) => roundTrip(overview, overview.node, node.name),
+      "number",
+    ],
     [
       "Uptime",
       measured((reading) =>

@@ -6,7 +6,7 @@ import * as format from "./format.js";
 import { healthTone } from "./health.js";
 import { beginRequestedLogin, loginPage } from "./login.js";
 import { menu } from "./menu.js";
-import { badge, heading, href, messageOf, notice } from "./widgets.js";
+import { LATE_MS, badge, heading, href, messageOf, notice } from "./widgets.js";
 
 /** @import { Child } from "./dom.js" */
 /** @import { Overview, Session } from "./model.js" */
@@ -132,6 +132,10 @@ async function showHealth() {
   isAskingHealth = true;
   let state;
   let open = 0;
+  const late = setTimeout(
+    () => patch(byId("health"), session && badge("bad", "No answer")),
+    LATE_MS,
+  );
   try {
     /** @type {Overview} */
     const {
@@ -156,6 +160,7 @@ async function showHealth() {
   } catch {
     state = badge("bad", "No answer");
   }
+  clearTimeout(late);
   isAskingHealth = false;
   patch(
     byId("health"),

@@ -20,6 +20,7 @@
  * @property {Record<string, number>} [cpuPercent]
  * @property {Record<string, {milliseconds: number, utilization: number, saturated: boolean}>} [flushes]
  * @property {Record<string, Memory>} [memory]
+ * @property {Record<string, {throttled: number | null, rtt: Record<string, number>}>} [delays]
  * @property {Rates} perSecond
  * @property {ClusterNode[]} nodes
  * @property {Group[]} groups
@@ -34,7 +35,7 @@
  *   unreachable: string[], lag: number, sessions?: number, queued?: number, retained?: number}} Group
  */
 /**
- * @typedef {Record<keyof Rates | "queued" | "times", number[]> &
+ * @typedef {Record<keyof Rates | "connectsAccepted" | "connectsRefused" | "queued" | "times", number[]> &
  *   {stepSeconds: number, connections: Record<string, number[]>, unknownConnections?: Record<string, number[]>}} Series
  */
 /** @typedef {{group: string, to?: string, at?: string}} LeaderChange */
@@ -76,7 +77,7 @@
  * @typedef {{kind: "DROPPED" | "EXPIRED" | "DEAD", reason: string, count: number, lastAt: string, examples: (Payload &
  *   {at: string, topic: string, qos: number, publisher?: string, receiver?: string, receiverIsClient: boolean})[]}} Undelivered
  */
-/** @typedef {{owner: string, kind: string, messages: number, bytes: number, percent: number}} Queue */
+/** @typedef {{owner: string, kind: string, messages: number, bytes: number, percent: number, graceEndsAt?: string}} Queue */
 /** @typedef {{name: string, topic: string, hasMessage: boolean, descendants: number, descendantsCapped: boolean}} TopicLevel */
 /**
  * @typedef {{id: string, shareName: string, topicFilter: string, declared: boolean, memberCount: number, connectedCount: number,

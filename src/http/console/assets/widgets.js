@@ -22,8 +22,11 @@ export function href(page, query = {}) {
   return `#/${page}${search.size > 0 ? `?${search}` : ""}`;
 }
 
+/** Data counts as stale when its reload takes this long, as it does on a frozen node. */
+export const LATE_MS = 4000;
+
 /**
- * A region that loads its data, shows it, and reloads it while the page is visible. If a reload fails, the last data stays.
+ * A region that loads its data, shows it, and reloads it while the page is visible. If a reload fails, the last data stays, in grey.
  * @template Data
  * @param {Context} context
  * @param {() => Promise<Data>} load
@@ -42,35 +45,45 @@ export function live({ signal }, load, render, everyMs = 2000) {
   /** @type {number | undefined} */
   let loadedAt;
   let latest = 0;
+  const element = h("div", { class: "live" }, problem, content);
+  /**
+   * @param {Tone} tone
+   * @param {string} message
+   */
+  function showProblem(tone, message) {
+    const age = loadedAt !== undefined && ` The data below is from ${format.moment(loadedAt)}.`;
+    const retry = h("button", { onclick: refresh }, "Try again");
+    patch(problem, notice(tone, h("span", {}, message, age), retry));
+    element.classList.toggle("stale", loadedAt !== undefined);
+  }
   async function refresh() {
     clearTimeout(timer);
     if (signal.aborted) return;
     const turn = ++latest;
     if (!document.hidden || loadedAt === undefined) {
+      const late = setTimeout(() => {
+        if (turn === latest && loadedAt !== undefined && !problem.hasChildNodes())
+          showProblem("warn", "The node has not answered yet.");
+      }, LATE_MS);
       try {
         const data = await load();
         if (turn !== latest) return;
         patch(content, render(data));
         patch(problem);
+        element.classList.remove("stale");
         loadedAt = Date.now();
       } catch (error) {
         if (turn !== latest) return;
         if (loadedAt === undefined) patch(content);
-        const age = loadedAt !== undefined && ` The data below is from ${format.moment(loadedAt)}.`;
-        patch(
-          problem,
-          notice(
-            "bad",
-            h("span", {}, messageOf(error), age),
-            h("button", { onclick: refresh }, "Try again"),
-          ),
-        );
+        showProblem("bad", messageOf(error));
+      } finally {
+        clearTimeout(late);
       }
     }
     if (everyMs > 0) timer = setTimeout(refresh, everyMs);
   }
   refresh();
-  return { element: h("div", { class: "live" }, problem, content), refresh };
+  return { element, refresh };
 }
 
 /** @param {unknown} error */

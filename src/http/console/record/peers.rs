@@ -16,7 +16,7 @@ use super::attention::Conditions;
 use super::busiest::{self, Busiest};
 use super::connections::{self, Connection};
 use super::node::NodeDetails;
-use super::samples::{Reading, Sample, Step};
+use super::samples::{ConnectRates, Reading, Sample, Step};
 use super::timeline::Failover;
 use super::undelivered::{self, UndeliveredReason};
 
@@ -49,6 +49,8 @@ struct Report {
     /// Older releases send none.
     #[serde(default)]
     conditions: Conditions,
+    #[serde(default)]
+    connects: ConnectRates,
 }
 
 /// Has only the fields that were asked for.
@@ -80,13 +82,14 @@ pub(super) fn serve(recorder: &Arc<Recorder>) {
         if let Ok(Report {
             reading,
             conditions,
+            connects,
         }) = serde_json::from_slice(&body)
         {
             receiver.conditions.lock().insert(from, conditions);
             receiver
                 .samples
                 .lock()
-                .set_reading(from, reading, clock::wall_ms());
+                .set_reading(from, reading, connects, clock::wall_ms());
         }
         std::future::ready(Ok(Bytes::new()))
     });
@@ -193,7 +196,7 @@ impl Recorder {
         }
     }
 
-    pub(super) fn broadcast(&self, reading: &Reading, peers: &[NodeId]) {
+    pub(super) fn broadcast(&self, reading: &Reading, connects: ConnectRates, peers: &[NodeId]) {
         let conditions = self
             .conditions
             .lock()
@@ -203,6 +206,7 @@ impl Recorder {
         let Ok(body) = serde_json::to_vec(&Report {
             reading: reading.clone(),
             conditions,
+            connects,
         })
         .map(Bytes::from) else {
             return;

@@ -39,12 +39,7 @@ pub type Counters = [u64; 7];
 
 impl Rates {
     pub fn between(before: Counters, after: Counters, elapsed_ms: u64) -> Self {
-        let rate = |index: usize| {
-            rounded(
-                after[index].saturating_sub(before[index]) as f64 * 1000.0
-                    / elapsed_ms.max(1) as f64,
-            )
-        };
+        let rate = |index: usize| per_second(before[index], after[index], elapsed_ms);
         Self {
             messages_in: rate(0),
             messages_out: rate(1),
@@ -64,6 +59,34 @@ impl Rates {
         self.dropped = rounded(self.dropped + other.dropped);
         self.expired = rounded(self.expired + other.expired);
         self.dead = rounded(self.dead + other.dead);
+    }
+}
+
+/// Connects per second. The released [`Rates`] cannot gain fields.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct ConnectRates {
+    pub accepted: f64,
+    /// For any cause, such as a limit or a failed login.
+    pub refused: f64,
+}
+
+impl ConnectRates {
+    /// The totals are in the order of the fields.
+    pub fn between(before: [u64; 2], after: [u64; 2], elapsed_ms: u64) -> Self {
+        Self {
+            accepted: per_second(before[0], after[0], elapsed_ms),
+            refused: per_second(before[1], after[1], elapsed_ms),
+        }
+    }
+
+    fn add(&mut self, other: &Self) {
+        self.accepted = rounded(self.accepted + other.accepted);
+        self.refused = rounded(self.refused + other.refused);
+    }
+
+    fn is_zero(&self) -> bool {
+        *self == Self::default()
     }
 }
 
@@ -95,6 +118,8 @@ pub struct Reading {
 pub struct Sample {
     pub at_ms: u64,
     pub rates: Rates,
+    #[serde(default, skip_serializing_if = "ConnectRates::is_zero")]
+    pub connects: ConnectRates,
     pub queued: u64,
     /// Lacks the nodes whose number was unknown.
     pub connections: Vec<(NodeId, u64)>,
@@ -107,6 +132,8 @@ pub struct Step {
     at_ms: u64,
     samples: u32,
     rates: Rates,
+    #[serde(default, skip_serializing_if = "ConnectRates::is_zero")]
+    connects: ConnectRates,
     queued: u64,
     connections: Vec<(NodeId, u64)>,
 }
@@ -116,6 +143,7 @@ impl Step {
         Sample {
             at_ms,
             rates,
+            connects,
             queued,
             connections,
         }: Sample,
@@ -124,6 +152,7 @@ impl Step {
             at_ms,
             samples: 1,
             rates,
+            connects,
             queued,
             connections,
         }
@@ -138,6 +167,7 @@ impl Step {
         });
         sums.samples += self.samples;
         sums.rates.add(&self.rates);
+        sums.connects.add(&self.connects);
         sums.queued += self.queued;
         for (node, count) in &self.connections {
             match sums.connections.iter_mut().find(|(of, _)| of == node) {
@@ -170,6 +200,8 @@ pub struct Series {
     pub dropped: Vec<f64>,
     pub expired: Vec<f64>,
     pub dead: Vec<f64>,
+    pub connects_accepted: Vec<f64>,
+    pub connects_refused: Vec<f64>,
     pub queued: Vec<f64>,
     /// Connections by node name.
     pub connections: BTreeMap<String, Vec<f64>>,
@@ -183,19 +215,36 @@ pub struct Samples {
     /// By the start of each step.
     week: BTreeMap<u64, Step>,
     /// Each node's last reading, and when it arrived.
-    readings: BTreeMap<NodeId, (Reading, u64)>,
+    readings: BTreeMap<NodeId, (Reading, ConnectRates, u64)>,
 }
 
 impl Samples {
-    pub fn set_reading(&mut self, node: NodeId, reading: Reading, now_ms: u64) {
-        self.readings.insert(node, (reading, now_ms));
+    pub fn set_reading(
+        &mut self,
+        node: NodeId,
+        reading: Reading,
+        connects: ConnectRates,
+        now_ms: u64,
+    ) {
+        self.readings.insert(node, (reading, connects, now_ms));
     }
 
     pub fn reading(&self, node: NodeId, now_ms: u64) -> Option<&Reading> {
         self.readings
             .get(&node)
-            .filter(|(_, at_ms)| now_ms < at_ms + FRESH_MS)
-            .map(|(reading, _)| reading)
+            .filter(|(.., at_ms)| now_ms < at_ms + FRESH_MS)
+            .map(|(reading, ..)| reading)
+    }
+
+    /// The sum of all nodes' connect rates.
+    pub fn connects(&self, now_ms: u64) -> ConnectRates {
+        let mut sum = ConnectRates::default();
+        for (node, (_, connects, _)) in &self.readings {
+            if self.reading(*node, now_ms).is_some() {
+                sum.add(connects);
+            }
+        }
+        sum
     }
 
     /// The sums of all nodes' rates and of the messages in their in-memory queues.
@@ -232,6 +281,7 @@ impl Samples {
         let sample = Sample {
             at_ms: now_ms,
             rates,
+            connects: self.connects(now_ms),
             queued: stored + queued,
             connections,
         };
@@ -337,6 +387,8 @@ impl Samples {
             dropped: column(&|step| step.rates.dropped),
             expired: column(&|step| step.rates.expired),
             dead: column(&|step| step.rates.dead),
+            connects_accepted: column(&|step| step.connects.accepted),
+            connects_refused: column(&|step| step.connects.refused),
             queued: column(&|step| step.queued as f64),
             connections: names
                 .iter()
@@ -344,6 +396,10 @@ impl Samples {
                 .collect(),
         }
     }
+}
+
+fn per_second(before: u64, after: u64, elapsed_ms: u64) -> f64 {
+    rounded(after.saturating_sub(before) as f64 * 1000.0 / elapsed_ms.max(1) as f64)
 }
 
 /// Rounds to two decimals, which keeps the JSON short.
@@ -372,9 +428,10 @@ mod tests {
     #[test]
     fn a_silent_node_stops_counting_and_keeps_its_history() {
         let mut samples = Samples::default();
-        samples.set_reading(2, reading(5.0), 1_000);
+        let connects = ConnectRates::between([0, 10], [8, 12], 2_000);
+        samples.set_reading(2, reading(5.0), connects, 1_000);
         for second in 1..=4 {
-            samples.set_reading(1, reading(1.0), second * 1_000);
+            samples.set_reading(1, reading(1.0), connects, second * 1_000);
             samples.take(
                 vec![(1, Some(7)), (2, (second < 4).then_some(second))],
                 0,
@@ -386,6 +443,8 @@ mod tests {
             (series.times, series.messages_in),
             (vec![1, 2, 3, 4], vec![6.0, 6.0, 6.0, 1.0])
         );
+        assert_eq!(series.connects_accepted, [8.0, 8.0, 8.0, 4.0]);
+        assert_eq!(series.connects_refused, [2.0, 2.0, 2.0, 1.0]);
         assert_eq!(series.connections["b"], [1.0, 2.0, 3.0, 0.0]);
         assert_eq!(
             series.unknown_connections,
@@ -452,6 +511,19 @@ mod tests {
             own.series(86_400, &names(), 700_000).queued,
             [1.0, 2.0, 2.0]
         );
+    }
+
+    #[test]
+    fn a_step_with_connects_keeps_its_encoding() {
+        let stored = concat!(
+            r#"{"atMs":0,"samples":2,"rates":{"messagesIn":0.0,"messagesOut":0.0,"bytesIn":0.0,"bytesOut":0.0,"#,
+            r#""dropped":0.0,"expired":0.0,"dead":0.0},"connects":{"accepted":9.0,"refused":1.0},"queued":0,"connections":[]}"#
+        );
+        let mut samples = Samples::default();
+        samples.adopt_week(vec![serde_json::from_str(stored).unwrap()]);
+        let series = samples.series(SECONDS_MAX, &names(), 1_000);
+        assert_eq!(series.connects_accepted, [4.5]);
+        assert_eq!(serde_json::to_string(&samples.week()[0]).unwrap(), stored);
     }
 
     #[test]

@@ -11,7 +11,7 @@ use troupemq_server::actor::mailbox::clock;
 
 use super::Recorder;
 use super::checks::QuickChecks;
-use super::samples::{Counters, Rates, Reading};
+use super::samples::{ConnectRates, Counters, Rates, Reading};
 use crate::telemetry::{IncomingPacket, OutgoingPacket};
 
 const SAMPLE_EVERY: Duration = Duration::from_secs(1);
@@ -30,6 +30,7 @@ async fn sample(recorder: &Recorder, cluster: &Cluster) {
     let mut ticks = interval(SAMPLE_EVERY);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut before = (recorder.counters(), clock::now().mono_ms);
+    let mut connects_before = recorder.connects();
     let mut checks = QuickChecks::default();
     loop {
         ticks.tick().await;
@@ -43,12 +44,16 @@ async fn sample(recorder: &Recorder, cluster: &Cluster) {
             cluster,
             Rates::between(before.0, counters, now.mono_ms - before.1),
         );
+        let mut totals = recorder.connects();
+        totals[0] = totals[0].max(connects_before[0]);
+        let connects = ConnectRates::between(connects_before, totals, now.mono_ms - before.1);
+        connects_before = totals;
         before = (counters, now.mono_ms);
-        recorder.broadcast(&reading, &cluster.peers());
+        recorder.broadcast(&reading, connects, &cluster.peers());
         recorder
             .samples
             .lock()
-            .set_reading(cluster.node(), reading, now.wall_ms);
+            .set_reading(cluster.node(), reading, connects, now.wall_ms);
         let connections = connections_by_node(cluster, &cluster.members());
         recorder.conditions.lock().retain(|id, _| {
             *id == cluster.node() || connections.iter().any(|(member, _)| member == id)
@@ -100,6 +105,15 @@ impl Recorder {
         [received, sent, read, written, dropped, expired, dead]
     }
 
+    /// The accepted and the refused connects. The first total can briefly lack a connection that
+    /// is closing.
+    fn connects(&self) -> [u64; 2] {
+        let metrics = &self.context.node().metrics;
+        let closed = metrics.hivemq.connections_closed_total.get();
+        let accepted = closed + metrics.hivemq.connections_current.get();
+        [accepted.unsigned_abs(), metrics.refusals.total()]
+    }
+
     fn reading(&self, cluster: &Cluster, per_second: Rates) -> Reading {
         let node = self.context.node();
         let disk = &node.metrics.disk;
@@ -107,7 +121,7 @@ impl Recorder {
         Reading {
             per_second,
             uptime_seconds: self.uptime_ms() / 1000,
-            ready: cluster.accepts_clients(),
+            ready: cluster.accepts_clients() && !cluster.is_stale(),
             overload_level: node.load.overload().level,
             memory_bytes: resident_bytes().unwrap_or(0),
             disk_size_bytes: value(&disk.size_bytes),

@@ -1,9 +1,12 @@
 //! `troupemq top`: the cluster's state, redrawn until Ctrl-C.
 
+use std::collections::BTreeMap;
 use std::io::{self, IsTerminal};
 use std::time::Duration;
 
 use clap::Args;
+use indicatif::BinaryBytes;
+use reqwest::Method;
 use rustix::termios;
 use serde::Deserialize;
 use serde_json::Value;
@@ -14,10 +17,12 @@ use super::output::{self, duration, or_dash, table, time, visible};
 use crate::edge::console::model::{
     Failover, FailoverCause, Health, NodeState, Overview, OverviewNode, Reading,
 };
-use crate::edge::rest::model::{Timestamp, escape_json};
+use crate::edge::rest::model::{MemoryReport, Timestamp, escape_json};
 
 /// The timeline's resolution.
 const RESOLUTION_MS: u64 = 50;
+/// A node that is frozen must not leave its last update on the screen for long.
+const UPDATE_TIMEOUT: Duration = Duration::from_secs(5);
 const UNKNOWN: &str = "unknown";
 
 /// A failover. Older releases do not report its outcome.
@@ -30,7 +35,7 @@ struct Entry {
     messages_dropped: Option<u64>,
 }
 
-/// One update. Older releases send neither `attention` nor `missingNodes`.
+/// One update. Older releases do not send the fields that have a default.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct State {
@@ -41,6 +46,16 @@ struct State {
     attention: Vec<Attention>,
     #[serde(default)]
     missing_nodes: Vec<String>,
+    #[serde(default)]
+    connects_per_second: Option<ConnectRates>,
+    #[serde(default)]
+    memory: BTreeMap<String, MemoryReport>,
+}
+
+#[derive(Deserialize)]
+struct ConnectRates {
+    accepted: f64,
+    refused: f64,
 }
 
 #[derive(Deserialize)]
@@ -97,11 +112,12 @@ pub(super) fn run(arguments: &TopArgs) -> Result<(), Error> {
             #[expect(clippy::disallowed_methods, reason = "the user sets the interval")]
             std::thread::sleep(Duration::from_secs(arguments.interval.into()));
         }
-        let text = match read(&api) {
+        let keeps_trying = update > 0 && count.is_none();
+        let text = match read(&api, keeps_trying.then_some(UPDATE_TIMEOUT)) {
             Ok(state) if arguments.json => escape_json(&state.to_string()),
             Ok(state) => frame(api.base(), &parse(&state)?),
             Err(error @ (Error::Unreachable(_) | Error::Refused { status: 503, .. }))
-                if update > 0 && count.is_none() =>
+                if keeps_trying =>
             {
                 if arguments.json {
                     serde_json::json!({ "error": error.to_string() }).to_string()
@@ -121,12 +137,16 @@ pub(super) fn run(arguments: &TopArgs) -> Result<(), Error> {
 }
 
 /// The overview, with the last failovers.
-fn read(api: &Api) -> Result<Value, Error> {
-    let mut state = api.get("management/overview")?;
+fn read(api: &Api, timeout: Option<Duration>) -> Result<Value, Error> {
+    let get = |path: &str| match timeout {
+        Some(timeout) => api.json(api.request(Method::GET, path).timeout(timeout)),
+        None => api.get(path),
+    };
+    let mut state = get("management/overview")?;
     if let Some(fields) = state.as_object_mut() {
         fields.insert(
             "failovers".to_owned(),
-            api.get("management/failovers?limit=3")?["items"].clone(),
+            get("management/failovers?limit=3")?["items"].clone(),
         );
     }
     Ok(state)
@@ -187,7 +207,11 @@ fn frame(url: &str, state: &State) -> String {
         ">UPTIME",
         "LEADS",
     ];
-    let nodes = table(titles, overview.nodes.iter().map(node_row), "no nodes");
+    let rows = overview
+        .nodes
+        .iter()
+        .map(|node| node_row(node, state.memory.get(&node.name)));
+    let nodes = table(titles, rows, "no nodes");
     let titles = [
         "FAILOVER",
         "NODE",
@@ -275,6 +299,11 @@ fn heading(url: &str, state: &State) -> String {
             per_second.dead
         ),
     ]);
+    if let Some(ConnectRates { accepted, refused }) = state.connects_per_second {
+        lines.push(format!(
+            "connects/s  {accepted:.0} accepted, {refused:.0} refused"
+        ));
+    }
     lines
         .iter()
         .map(|line| visible(line))
@@ -282,7 +311,7 @@ fn heading(url: &str, state: &State) -> String {
         .join("\n")
 }
 
-fn node_row(node: &OverviewNode) -> [String; 9] {
+fn node_row(node: &OverviewNode, memory: Option<&MemoryReport>) -> [String; 9] {
     let measured = |value: fn(&Reading) -> String| {
         node.reading
             .as_ref()
@@ -305,7 +334,10 @@ fn node_row(node: &OverviewNode) -> [String; 9] {
         },
         measured(|it| format!("{:.0}", it.per_second.messages_in)),
         measured(|it| format!("{:.0}", it.per_second.messages_out)),
-        measured(|it| output::bytes(it.memory_bytes)),
+        memory.filter(|_| node.reading.is_some()).map_or_else(
+            || measured(|it| BinaryBytes(it.memory_bytes).to_string()),
+            |memory| BinaryBytes(memory.used).to_string(),
+        ),
         measured(|it| output::bytes(it.disk_free_bytes)),
         measured(|it| {
             if it.uptime_seconds < 10 {

@@ -4,9 +4,9 @@ import * as api from "../api.js";
 import { PROTOCOLS, listenerUrl } from "../connect.js";
 import { h } from "../dom.js";
 import * as format from "../format.js";
-import { cpu, flushTime } from "../health.js";
+import { cpu, flushTime, memoryUse, roundTrip, throttling } from "../health.js";
 import { table } from "../table.js";
-import { card, code, dim, empty, heading, href, live, tiles } from "../widgets.js";
+import { card, code, dim, empty, facts, heading, href, live, tiles } from "../widgets.js";
 
 /** @import { NodeDetails, Overview } from "../model.js" */
 
@@ -22,22 +22,31 @@ export default function node(context) {
         return (
           found && tiles([["State", format.words(found.state), "It does not report its load"]])
         );
-      const { uptimeSeconds, memoryBytes, diskFreeBytes, diskSizeBytes, overloadLevel } =
-        found.reading;
-      return tiles([
+      const { uptimeSeconds, diskFreeBytes, diskSizeBytes, overloadLevel } = found.reading;
+      const peers = overview.nodes.filter((node) => node !== found);
+      const figures = tiles([
         ["State", format.words(found.state), `Uptime ${format.duration(uptimeSeconds * 1000)}`],
         [
           "Clients",
           h("a", { href: href("clients", { node: name }) }, format.number(found.connections)),
         ],
         ["CPU", cpu(overview, name), "100 % is one core"],
-        ["Memory", memoryBytes ? format.bytes(memoryBytes) : "–"],
+        ["CPU throttled", throttling(overview, name) ?? dim("–"), "Of the last 10 seconds"],
+        ["Memory", memoryUse(overview, found)],
         diskSizeBytes
           ? ["Disk free", format.bytes(diskFreeBytes), `Of ${format.bytes(diskSizeBytes)}`]
           : ["Disk free", "–"],
         ["Flush time", flushTime(overview, name), "Mean of 10 seconds"],
         ["Overload level", `${overloadLevel} of 9`, "Limits begin at 6"],
       ]);
+      return [
+        figures,
+        peers.length > 0 &&
+          card(
+            "Round trips",
+            facts(peers.map((peer) => [`To ${peer.name}`, roundTrip(overview, name, peer.name)])),
+          ),
+      ];
     },
   );
   const details = live(

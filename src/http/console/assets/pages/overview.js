@@ -24,19 +24,23 @@ const RANGES = [
 export default function overview(context) {
   const [seconds] =
     RANGES.find(([range]) => String(range) === context.query.get("seconds")) ?? RANGES[1];
-  /** @type {[title: string, lines: (series: Series) => Record<string, (number | null)[]>, unit?: (value: number) => string][]} */
+  /** @type {[title: string, lines: (series: Series) => Record<string, (number | null)[]>, isStacked?: boolean][]} */
   const definitions = [
     ["Messages per second", (series) => ({ In: series.messagesIn, Out: series.messagesOut })],
-    ["Connections", connections],
+    ["Connections, stacked", connections, true],
+    [
+      "Connects per second",
+      (series) => ({ Accepted: series.connectsAccepted, Refused: series.connectsRefused }),
+    ],
     ["Queued messages", (series) => ({ Queued: series.queued })],
     [
       "Undelivered per second",
       (series) => ({ Dropped: series.dropped, Expired: series.expired, Dead: series.dead }),
     ],
   ];
-  const charts = definitions.map(([title, lines, unit]) => ({
+  const charts = definitions.map(([title, lines, isStacked]) => ({
     lines,
-    ...chart(title, context.signal, unit),
+    ...chart(title, context.signal, isStacked),
   }));
   const nodes = h("div", { class: "stack" });
   /** @type {Failover[]} */
@@ -46,7 +50,7 @@ export default function overview(context) {
   let details;
   const plots = h(
     "div",
-    { class: "columns charts", hidden: true },
+    { class: "charts", hidden: true },
     charts.map(({ element }) => element),
   );
 
@@ -72,6 +76,7 @@ export default function overview(context) {
       const isUnused =
         overview.totals.sessions === 0 &&
         [series.messagesIn, series.queued, ...Object.values(series.connections)]
+          .concat([series.connectsAccepted ?? [], series.connectsRefused ?? []])
           .flat()
           .every((value) => value === 0);
       plots.hidden = isUnused && !context.query.has("seconds");
@@ -81,7 +86,10 @@ export default function overview(context) {
         text: `${node} ${cause.toLowerCase()}`,
       }));
       for (const { lines, update } of charts) {
-        const named = Object.entries(lines(series)).map(([name, values]) => ({ name, values }));
+        const named = Object.entries(lines(series)).map(([name, values]) => ({
+          name,
+          values: values ?? [],
+        }));
         update({
           from: to - seconds,
           to,
