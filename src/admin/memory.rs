@@ -17,7 +17,7 @@ const WAIT_MAX: Duration = Duration::from_secs(15);
 /// A restore or an import also waits at the reserve, because its own write buffers are freed soon.
 /// Its items stay on every node, so each must be above its reserve.
 pub(crate) async fn charge(node: &ServerContext, cost: Cost) -> Result<Charge, Lack> {
-    let memory = node.memory_room();
+    let memory = node.memory_admission();
     let is_bulk = cost.need() == Some(Need::Spare);
     let has_room = || cost.need().is_some_and(|need| memory.has_room(need));
     let started = Instant::now();
@@ -43,5 +43,5 @@ pub(crate) fn of_members(node: &ServerContext) -> impl Iterator<Item = (String, 
     let members = node.cluster().map(Cluster::members).unwrap_or_default();
     members
         .into_iter()
-        .filter_map(|member| Some((member.name, node.memory_room().status_of(member.id)?)))
+        .filter_map(|member| Some((member.name, node.memory_admission().status_of(member.id)?)))
 }

@@ -30,7 +30,7 @@ impl Admin {
             &self.node.bridged_topics,
         )?;
         self.check_current()?;
-        let refusal = |error| refusal(error, !self.node.memory_room().has_room(Need::New));
+        let refusal = |error| refusal(error, !self.node.memory_admission().has_room(Need::New));
         let mut publisher = self.client.publisher();
         let sent = tokio::time::timeout(ROOM_TIMEOUT, publisher.send(message)).await;
         let receipt = sent.map_err(|_| {

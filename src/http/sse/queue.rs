@@ -6,7 +6,7 @@ use std::task::{Context, Poll, Waker};
 
 use parking_lot::Mutex;
 use troupemq_mqtt::QoS;
-use troupemq_server::actor::mailbox::buffer_room::BufferRoom;
+use troupemq_server::actor::memory::buffers::scale::BufferScale;
 
 use super::event::Event;
 use super::router::Cached;
@@ -20,7 +20,7 @@ pub(super) struct StreamLimits {
 impl StreamLimits {
     /// Adds the number of such events that a socket would take if memory were plentiful. The
     /// queue's pointers to them stay within the socket's allowance.
-    pub(super) fn with_displaced(mut self, room: &BufferRoom, event: &Event) -> Self {
+    pub(super) fn with_displaced(mut self, room: &BufferScale, event: &Event) -> Self {
         let events = room.displaced_bytes() / event.size_bytes().max(1);
         self.len += events.min(room.send_bytes() / size_of::<Arc<Event>>());
         self

@@ -17,7 +17,7 @@ use troupemq_core::routing::Table;
 use troupemq_core::token_bucket::TokenBucket;
 use troupemq_mqtt::packet::{RetainHandling, SubscriptionOptions};
 use troupemq_mqtt::{Message, QoS, SubscriptionFilter};
-use troupemq_server::actor::mailbox::buffer_room::BufferRoom;
+use troupemq_server::actor::memory::buffers::scale::BufferScale;
 use troupemq_telemetry::{RateLimited, warn_limited};
 
 use super::cache::Cache;
@@ -59,7 +59,7 @@ pub(super) struct Router {
     event_bytes: Arc<AtomicUsize>,
     /// Above this size outside the cache, a queue takes only one message at a time.
     queued_bytes_max: usize,
-    room: Arc<BufferRoom>,
+    room: Arc<BufferScale>,
 }
 
 struct State {
@@ -115,7 +115,7 @@ impl Router {
         settings: &SseSettings,
         metrics: SseMetrics,
         queued_bytes_max: usize,
-        room: Arc<BufferRoom>,
+        room: Arc<BufferScale>,
     ) -> Self {
         let state = State {
             filters: HashMap::new(),

@@ -52,7 +52,7 @@ pub(super) async fn accept(service: Arc<Service>, socket: TcpListener, files: Fi
                     NO_FILES,
                     "closing new SSE connections: the open file limit is reached; raise the hard limit (`ulimit -Hn`)"
                 );
-            } else if !service.node.memory_room().admit_socket() {
+            } else if !service.node.memory_admission().admit_socket() {
                 let refused = &service.router.metrics.refused;
                 refused.with_label_values(&["limit"]).inc();
                 warn_limited!(

@@ -13,7 +13,7 @@ use tonic::codegen::{Service, StdError};
 use tonic::server::NamedService;
 use tonic::service::AxumBody;
 use tonic::{Code, Status};
-use troupemq_server::actor::mailbox::buffer_room::BufferRoom;
+use troupemq_server::actor::memory::buffers::scale::BufferScale;
 
 /// The most calls of a node whose client has not finished sending.
 const CALLS_MAX: usize = 65_536;
@@ -27,7 +27,7 @@ struct Budget {
     calls: AtomicUsize,
     bytes: AtomicUsize,
     bytes_max: usize,
-    room: Arc<BufferRoom>,
+    room: Arc<BufferScale>,
 }
 
 /// Follows the messages in the body of one call.
@@ -111,7 +111,7 @@ pub(super) struct Intake<S> {
 }
 
 impl<S> Intake<S> {
-    pub(super) fn new(service: S, bytes_max: usize, room: Arc<BufferRoom>) -> Self {
+    pub(super) fn new(service: S, bytes_max: usize, room: Arc<BufferScale>) -> Self {
         Self {
             service,
             budget: Arc::new(Budget {
@@ -191,7 +191,7 @@ mod tests {
         ]
         .concat();
         for chunk_bytes in [1, 2, 5, 7, 306, body.len()] {
-            let budget = Intake::new((), 0, BufferRoom::new(1 << 20)).budget;
+            let budget = Intake::new((), 0, BufferScale::new(1 << 20)).budget;
             let mut meter = Meter::new(Arc::clone(&budget));
             body.chunks(chunk_bytes)
                 .for_each(|chunk| meter.take(chunk).unwrap());
@@ -209,7 +209,7 @@ mod tests {
 
     #[test]
     fn a_large_message_beyond_the_budget_is_refused_and_a_small_one_is_not() {
-        let budget = Intake::new((), 100_000, BufferRoom::new(1 << 20)).budget;
+        let budget = Intake::new((), 100_000, BufferScale::new(1 << 20)).budget;
         let large = message(1_000_000);
         let mut meters = [(); 3].map(|()| Meter::new(Arc::clone(&budget)));
         meters[0].take(&large[..90_000]).unwrap();

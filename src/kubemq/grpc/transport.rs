@@ -171,7 +171,7 @@ async fn accept(
             sleep(ACCEPT_PAUSE).await;
             continue;
         };
-        if !node.memory_room().admit_socket() {
+        if !node.memory_admission().admit_socket() {
             warn_limited!(
                 NO_MEMORY,
                 "closing new gRPC connections: the memory is full; add nodes, or give them more memory"

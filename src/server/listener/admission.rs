@@ -45,7 +45,7 @@ impl Admitter {
             let reason = "the node has reached its limit on open files";
             return record_refusal(node, peer, RefusalCause::OpenFiles, reason);
         }
-        if !node.memory_room().admit_socket() {
+        if !node.memory_admission().admit_socket() {
             crate::warn_limited!(
                 NO_MEMORY,
                 listener = &**listener,
@@ -81,7 +81,7 @@ impl Admitter {
 
     async fn wait(self: Rc<Self>, place: Place, stream: TcpStream, peer: SocketAddr) {
         let endpoint = &self.listener.endpoint;
-        let room = self.local.node().memory_room();
+        let room = self.local.node().memory_admission();
         room.connection_opened(endpoint.tls.is_some());
         let admission = tokio::select! {
             admission = place.wait(&stream, endpoint) => Some(admission),

@@ -8,10 +8,10 @@ use tokio_rustls::rustls::{ProtocolVersion, ServerConnection};
 use x509_parser::prelude::{AttributeTypeAndValue, FromDer, X509Certificate};
 
 use super::proxy::Header;
-use crate::actor::mailbox::buffer_room::BufferRoom;
 use crate::actor::mailbox::transport::{
     CertificateDetails, ProxyDetails, TlsDetails, Transport, TransportDetails,
 };
+use crate::actor::memory::buffers::scale::BufferScale;
 
 pub(super) fn proxy(header: &Header) -> ProxyDetails {
     let common_name = header
@@ -107,7 +107,7 @@ impl Transport for Described {
         self.inner.poll_read(cx, buffer)
     }
 
-    fn limit_buffers(&mut self, room: &Arc<BufferRoom>) {
+    fn limit_buffers(&mut self, room: &Arc<BufferScale>) {
         self.inner.limit_buffers(room);
     }
 

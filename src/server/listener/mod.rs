@@ -323,7 +323,7 @@ fn open(local: Rc<Local>, listener: Arc<Listener>, stream: TcpStream, peer: Sock
             endpoint, options, ..
         } = &*listener;
         let handshake = pin!(endpoint.open_with(stream, peer, options));
-        let room = local.node().memory_room();
+        let room = local.node().memory_admission();
         room.connection_opened(false);
         let outcome = match &mut ticket {
             Some(ticket) => ticket.pace(handshake).await,

@@ -16,7 +16,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
 
 use crate::actor::Transport;
-use crate::actor::mailbox::buffer_room::BufferRoom;
+use crate::actor::memory::buffers::scale::BufferScale;
 use socket_limit::SocketLimit;
 
 #[doc(hidden)]
@@ -49,12 +49,12 @@ pub(super) trait PeerActivity {
     /// See `Transport::send_tcp_ack`.
     fn send_tcp_ack(&self) {}
     /// See `Transport::limit_buffers`.
-    fn limit_buffers(&mut self, _room: &Arc<BufferRoom>) {}
+    fn limit_buffers(&mut self, _room: &Arc<BufferScale>) {}
     /// See `Transport::reset_for_memory`.
     fn reset_for_memory(&self) -> bool {
         false
     }
-    /// See `BufferRoom::send_bytes`.
+    /// See `BufferScale::send_bytes`.
     fn send_bytes(&self) -> usize {
         usize::MAX
     }
@@ -82,7 +82,7 @@ impl PrefixedStream {
 
     /// Keeps the socket's buffers within the node's free memory.
     #[doc(hidden)]
-    pub fn limit_buffers(&mut self, room: &Arc<BufferRoom>) {
+    pub fn limit_buffers(&mut self, room: &Arc<BufferScale>) {
         self.limit = Some(SocketLimit::new(Arc::clone(room)));
     }
 
@@ -251,7 +251,7 @@ impl PeerActivity for Socket {
         std::mem::take(&mut self.stream_mut().received)
     }
 
-    fn limit_buffers(&mut self, room: &Arc<BufferRoom>) {
+    fn limit_buffers(&mut self, room: &Arc<BufferScale>) {
         self.stream_mut().limit_buffers(room);
     }
 
@@ -350,7 +350,7 @@ impl Transport for StreamTransport {
         self.socket.is_closed_by_peer()
     }
 
-    fn limit_buffers(&mut self, room: &Arc<BufferRoom>) {
+    fn limit_buffers(&mut self, room: &Arc<BufferScale>) {
         self.socket.limit_buffers(room);
     }
 

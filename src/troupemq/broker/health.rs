@@ -144,7 +144,7 @@ impl HealthSource for NodeHealth {
             Some(Waiting {
                 what: "free memory; it refuses new clients, which the other nodes have room for"
                     .to_owned(),
-                since_ms: self.node.memory_room().unready_since_ms()?,
+                since_ms: self.node.memory_admission().unready_since_ms()?,
             })
         });
         MqttHealth { listeners, waiting }

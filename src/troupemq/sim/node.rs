@@ -441,12 +441,12 @@ impl SimNode {
     /// Whether its memory admits a socket, as a listener asks. `None` without a memory monitor.
     pub fn admit_socket(&self) -> Option<bool> {
         let process = self.memory.as_ref().and(self.process.as_ref())?;
-        Some(process.node.memory_room().admit_socket())
+        Some(process.node.memory_admission().admit_socket())
     }
 
     pub fn has_memory_to_be_ready(&self) -> Option<bool> {
         let node = &self.process.as_ref()?.node;
-        Some(node.memory_room().unready_since_ms().is_none())
+        Some(node.memory_admission().unready_since_ms().is_none())
     }
 
     /// Accepts a client connection on the listener without a mount point.

@@ -170,7 +170,7 @@ impl Channels {
                 .push((key.name, traffic));
         }
         for (shard, traffic) in by_shard {
-            let channels_max = if self.0.node.memory_room().has_room(Need::New) {
+            let channels_max = if self.0.node.memory_admission().has_room(Need::New) {
                 self.channels_max_in(shard, pattern).unwrap_or(0)
             } else {
                 0

@@ -57,9 +57,9 @@ use crate::auth::Principal;
 use crate::replica::ConnectionRef;
 use crate::session::{Effect, LazyBox, Machine, Now};
 
-#[doc(hidden)]
-pub use crate::actor::flow::read_budget::ReadBudget as Room;
 pub use crate::actor::mailbox::messages::{ClientItem, Identity};
+#[doc(hidden)]
+pub use crate::actor::memory::buffers::read_budget::ReadBudget as Room;
 pub use connect::takeover;
 pub(crate) use inbound::will_order;
 pub use subscribe::retained;
@@ -156,7 +156,7 @@ impl Client {
         local.node().connections.fetch_add(1, Ordering::Relaxed);
         local
             .node()
-            .memory_room()
+            .memory_admission()
             .connection_opened(self.accepted.secure);
         // `start` would also create an address, which nothing uses.
         actix_rt::spawn(Context::<Self>::new().into_future(self));

@@ -32,7 +32,7 @@ pub(crate) const FETCHES_MAX: usize = 4;
 pub(crate) struct NodeLimits {
     resources: Resources,
     memory: Memory,
-    memory_room: MemoryAdmission,
+    memory_admission: MemoryAdmission,
     pub(crate) excess_room: RoomSamples,
     pub(crate) broadcasts: Arc<TransitLimit>,
     pub(crate) uploads: Arc<TransitLimit>,
@@ -52,7 +52,7 @@ impl NodeLimits {
         Self {
             resources,
             memory: Memory::new(settings, &resources),
-            memory_room: MemoryAdmission::new(metrics.memory.refusals_total.clone()),
+            memory_admission: MemoryAdmission::new(metrics.memory.refusals_total.clone()),
             excess_room: RoomSamples::default(),
             broadcasts: Arc::default(),
             uploads: Arc::default(),
@@ -86,8 +86,8 @@ impl ServerContext {
     }
 
     #[doc(hidden)]
-    pub fn memory_room(&self) -> &MemoryAdmission {
-        &self.limits.memory_room
+    pub fn memory_admission(&self) -> &MemoryAdmission {
+        &self.limits.memory_admission
     }
 
     /// Whether so much work waits for the hubs or the add-ons that reads must pause.

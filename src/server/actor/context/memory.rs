@@ -10,10 +10,10 @@ use parking_lot::Mutex;
 
 use super::resources::Resources;
 use super::{NodeSettings, ServerContext};
-use crate::actor::flow::payloads::PayloadHolders;
-use crate::actor::mailbox::buffer_room::BufferRoom;
-use crate::actor::mailbox::byte_budget::ByteBudget;
 use crate::actor::memory::buffers::Share;
+use crate::actor::memory::buffers::byte_budget::ByteBudget;
+use crate::actor::memory::buffers::payloads::PayloadHolders;
+use crate::actor::memory::buffers::scale::BufferScale;
 use crate::queue::ByteLimits;
 
 /// A queue is nearly full from this percentage of any of its limits.
@@ -25,7 +25,7 @@ pub struct Memory {
     /// The limits of in-memory queues while the whole budget is available.
     pub limits: ByteLimits,
     #[doc(hidden)]
-    pub buffers: Arc<BufferRoom>,
+    pub buffers: Arc<BufferScale>,
     /// `limits.node`, fitted to the available memory.
     queued_bytes_max: AtomicUsize,
     /// Messages in the hubs' inboxes. Reads pause while it is exceeded.
@@ -55,7 +55,7 @@ impl Memory {
         };
         Self {
             limits,
-            buffers: BufferRoom::new(resources.budget_share(1)),
+            buffers: BufferScale::new(resources.budget_share(1)),
             queued_bytes_max: AtomicUsize::new(limits.node),
             hub_inboxes: ByteBudget::new(resources.hub_inboxes_bytes()),
             storing: ByteBudget::new(resources.storing_bytes()),

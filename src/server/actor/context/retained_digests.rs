@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Mutex as AsyncMutex, OnceCell};
 use troupemq_core::bounded_cache::BoundedCache;
 
-use crate::actor::flow::payloads::PayloadKey;
+use crate::actor::memory::buffers::payloads::PayloadKey;
 use crate::mqtt::Message;
 use crate::replica::PayloadDigest;
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use crate::actor::flow::payloads::{PayloadHolders, PayloadKey};
+use crate::actor::memory::buffers::payloads::{PayloadHolders, PayloadKey};
 use crate::mqtt::{Delivery, Message};
 use crate::replica::{OutboxEvent, consumer};
 use crate::signal::{Dead, DropReason, Dropped, Expired, Receiver, RenderedOnce, Signal};

@@ -30,7 +30,7 @@ pub fn sample(node: &ServerContext, cluster: &Cluster, disk: Option<(u64, u64)>)
     let stored_max_bytes = node.resources().stored_max_bytes;
     let sample = Sample {
         disk: disk.map(|(available, reserve)| Space::of_disk(available, reserve)),
-        memory: node.memory_room().statuses(),
+        memory: node.memory_admission().statuses(),
         stored: stored_max_bytes.map(|max| Space::of_stored(node.stored_bytes(), max)),
         mono_ms: clock::now().mono_ms,
     };

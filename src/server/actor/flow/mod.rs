@@ -1,5 +1,5 @@
 //! Backpressure: receiver windows, peer streams, credits, bandwidth throttling, event-loop lag and
-//! the read budget. Also the retained values that each subscriber was sent.
+//! the disk budget. Also the retained values that each subscriber was sent.
 
 pub(crate) mod cluster_budget;
 pub mod credits;
@@ -11,16 +11,16 @@ pub(crate) mod excess_room;
 pub mod flush_time;
 pub mod load;
 pub mod loop_lag;
-pub(crate) mod payloads;
 pub(crate) mod peer_stream;
 pub mod rate_limit;
 pub(crate) mod read_ahead;
-pub mod read_budget;
 pub(crate) mod receiver_window;
 pub(crate) mod send_ahead;
 pub(crate) mod sent_values;
 pub(crate) mod tenant_pending;
 pub mod throttle;
 
+#[doc(hidden)]
+pub use crate::actor::memory::buffers::read_budget;
 #[doc(hidden)]
 pub use crate::compat::congestion;

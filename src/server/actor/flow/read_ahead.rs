@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::{Buf, Bytes};
 use smallvec::SmallVec;
 
-use super::read_budget::ReadBudget;
+use crate::actor::memory::buffers::read_budget::ReadBudget;
 use crate::mqtt::codec;
 
 const BYTES_MAX: usize = 16 * 1024 * 1024;

@@ -15,9 +15,9 @@ use crate::queue::dispatch::MemberKey;
 use crate::replica::{ConnectionRef, ShardId};
 use crate::signal::ConnectionFacts;
 
-use super::byte_budget::ByteBudget;
 use super::inbox::{InboxPressure, Mailbox};
 use super::packed_targets::{PackedTargets, TargetPacker};
+use crate::actor::memory::buffers::byte_budget::ByteBudget;
 
 /// A message to a client actor, from its hub or its queue.
 #[derive(Debug)]

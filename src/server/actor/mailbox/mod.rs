@@ -1,8 +1,5 @@
 //! Inboxes, the message types of all actors, and the clock and transport interfaces.
 
-#[doc(hidden)]
-pub mod buffer_room;
-pub mod byte_budget;
 pub mod clock;
 pub mod critical;
 pub mod inbox;
@@ -12,5 +9,7 @@ pub(crate) mod packed_targets;
 pub mod patterns;
 pub(crate) mod seq_set;
 pub(crate) mod shared_in_flight;
-mod socket_excess;
 pub mod transport;
+
+#[doc(hidden)]
+pub use crate::actor::memory::buffers::byte_budget;

@@ -6,7 +6,7 @@ use std::task::{Context, Poll};
 
 use bytestring::ByteString;
 
-use super::buffer_room::BufferRoom;
+use crate::actor::memory::buffers::scale::BufferScale;
 
 /// A byte stream that is polled in the client actor's context.
 pub trait Transport {
@@ -32,7 +32,7 @@ pub trait Transport {
     fn send_tcp_ack(&self) {}
     /// Keeps the buffers of the transport and of its socket within the node's free memory.
     #[doc(hidden)]
-    fn limit_buffers(&mut self, _room: &std::sync::Arc<BufferRoom>) {}
+    fn limit_buffers(&mut self, _room: &std::sync::Arc<BufferScale>) {}
     /// Resets the socket if its buffers hold memory that the node must free. The caller must then
     /// end the connection.
     #[doc(hidden)]

@@ -167,7 +167,7 @@ impl ServerContext {
     /// Like `charge`, but it counts no refusal.
     #[doc(hidden)]
     pub fn try_charge(&self, cost: Cost) -> Result<Charge, Lack> {
-        let memory = self.memory_room();
+        let memory = self.memory_admission();
         let mut charge = Charge::default();
         if let Some((need, bytes)) = cost.item {
             charge.include(memory.admit(need, bytes).ok_or(Lack::ItemMemory)?);
@@ -229,7 +229,7 @@ impl ServerContext {
     /// of the room for the page's entries.
     pub(crate) fn page_bytes_max(&self) -> usize {
         let on_disk = self.disk.bytes_within_reserve() / WRITES;
-        let bytes = on_disk.min(self.memory_room().transit_bytes_max()) / 2;
+        let bytes = on_disk.min(self.memory_admission().transit_bytes_max()) / 2;
         usize::try_from(bytes).unwrap_or(usize::MAX)
     }
 

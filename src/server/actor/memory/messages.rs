@@ -117,7 +117,7 @@ impl Entries {
         (count, owners): (u64, impl Iterator<Item = (usize, Owner<'a>)>),
         receivers: usize,
     ) -> Self {
-        let memory = node.memory_room();
+        let memory = node.memory_admission();
         let bytes = |count: u64| Self::bytes_of(count) + node.resident_bytes(message_bytes);
         let is_ample = memory.is_ample(Need::Growth, bytes(count));
         let mut entries = Self {
@@ -171,7 +171,7 @@ impl ServerContext {
     /// Whether a node that has missed a session's connect may drop messages for its queue of this
     /// length. That node's samples can show less room than this one's.
     pub(crate) fn may_seem_too_long(&self, len: usize) -> bool {
-        let memory = self.memory_room();
+        let memory = self.memory_admission();
         !memory.has_room_for_entries(Need::Growth) || len >= memory.abandoned_len_max(0) / 16
     }
 }
@@ -188,7 +188,7 @@ pub(crate) fn retained_item(
         return None;
     }
     let price = retained_bytes(message);
-    if node.memory_room().is_ample(for_topic, price) {
+    if node.memory_admission().is_ample(for_topic, price) {
         return Some((for_topic, price));
     }
     match retained_price(node, cluster, &message.topic) {
@@ -215,7 +215,7 @@ pub(crate) fn remove_targets_without_memory(
     targets: &mut Vec<Target>,
     dropped: &mut Vec<Dropped>,
 ) {
-    let memory = node.memory_room();
+    let memory = node.memory_admission();
     let len_max = memory.abandoned_len_max(Entries::bytes_of(targets.len() as u64));
     let has_room = |need| is_admitted || memory.has_room_for_entries(need);
     if targets.is_empty()

@@ -46,7 +46,7 @@ pub fn start_with(
     let receiver = Arc::downgrade(&node);
     node.serve_calls(SERVICE, move |from, body| {
         if let (Some(node), Ok(status)) = (receiver.upgrade(), serde_json::from_slice(&body)) {
-            node.memory_room()
+            node.memory_admission()
                 .set_peer_status(from, status, clock::now().mono_ms);
         }
         std::future::ready(Ok(Bytes::new()))
@@ -80,7 +80,7 @@ impl<M: Fn(&mut Footprint) -> Option<MemoryUse>> Monitor<M> {
         let peers = cluster.peers();
         let members = cluster.members().len();
         let status = self.status(stored, &peers, members, measured);
-        let admission = node.memory_room();
+        let admission = node.memory_admission();
         admission.sample((node.id(), status), &peers, members, now);
         let buffers = &node.memory().buffers;
         buffers.set_limit(measured.limit_bytes);
@@ -117,7 +117,7 @@ impl<M: Fn(&mut Footprint) -> Option<MemoryUse>> Monitor<M> {
         members: usize,
         measured: MemoryUse,
     ) -> MemoryStatus {
-        let room = self.node.memory_room();
+        let room = self.node.memory_admission();
         let (own_connection_bytes, socket_bytes) = room.connection_bytes();
         let of_peers: u64 = peers
             .iter()

@@ -260,7 +260,7 @@ impl ServerContext {
 
 /// Release 0.4.0 has the same protocol version, but neither announces room nor reports its memory.
 fn announces_room(node: &ServerContext, member: NodeId) -> bool {
-    node.memory_room().status_of(member).is_some()
+    node.memory_admission().status_of(member).is_some()
 }
 
 /// Whether somebody would get the report of a drop, even as a dead message.

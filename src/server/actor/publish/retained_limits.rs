@@ -186,7 +186,7 @@ pub(crate) fn has_room(
     } else {
         Need::New
     };
-    node.memory_room().has_room(need)
+    node.memory_admission().has_room(need)
         && (messages == 0 || (stored.0 + messages) as u64 <= limits.messages_max)
         && (stored.1 + bytes) as u64 <= limits.bytes_max
         && node

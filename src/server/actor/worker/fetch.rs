@@ -13,7 +13,7 @@ use tokio::sync::Semaphore;
 
 use crate::actor::context::ServerContext;
 use crate::actor::context::limits::FETCHES_MAX;
-use crate::actor::mailbox::buffer_room::BATCH_BYTES;
+use crate::actor::memory::buffers::scale::BATCH_BYTES;
 use crate::cluster::blocking::blocking_read;
 use crate::cluster::clock::monotonic_ms;
 use crate::mqtt::Message;

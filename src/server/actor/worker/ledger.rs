@@ -6,7 +6,7 @@
 use std::cell::{Cell, RefCell};
 
 use crate::actor::context::memory::Memory;
-use crate::actor::flow::payloads::{PayloadHolders, PayloadKey};
+use crate::actor::memory::buffers::payloads::{PayloadHolders, PayloadKey};
 use crate::mqtt::Message;
 
 /// A larger balance is reported before the turn ends.

@@ -21,10 +21,10 @@ use tokio::sync::oneshot;
 
 use crate::actor::flow::receiver_window::fraction;
 use crate::actor::flow::send_ahead::SendAhead;
-use crate::actor::mailbox::buffer_room;
 use crate::actor::mailbox::clock;
 use crate::actor::mailbox::inbox::{Inbox, InboxHandler, Mailbox, watch_inbox};
 use crate::actor::mailbox::messages::{ClientItem, ClientMailbox, Grant};
+use crate::actor::memory::buffers::scale;
 use crate::cluster::QueueReading;
 use crate::mqtt::{Delivery, Message, QoS, Source};
 use crate::queue::Pop;

@@ -16,8 +16,8 @@ use tokio::io::{AsyncWrite, Interest};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 
-use crate::actor::mailbox::buffer_room::{
-    BufferRoom, BusySockets, SEND_BUFFER_BYTES, SOCKET_BYTES_MIN,
+use crate::actor::memory::buffers::scale::{
+    BufferScale, BusySockets, SEND_BUFFER_BYTES, SOCKET_BYTES_MIN,
 };
 use crate::telemetry::RateLimited;
 
@@ -41,7 +41,7 @@ static SWEPT: RateLimited = RateLimited::new(Duration::from_secs(10));
 
 #[derive(Debug)]
 pub(super) struct SocketLimit {
-    room: Arc<BufferRoom>,
+    room: Arc<BufferScale>,
     sent: Traffic,
     received: Traffic,
     /// Bytes written since this last ended a segment.
@@ -93,7 +93,7 @@ fn plus(count: u16, bytes: usize) -> u16 {
 }
 
 impl SocketLimit {
-    pub(super) fn new(room: Arc<BufferRoom>) -> Self {
+    pub(super) fn new(room: Arc<BufferScale>) -> Self {
         Self {
             room,
             sent: Traffic::default(),
@@ -314,7 +314,7 @@ mod tests {
 
     /// The node's end and the client's end of a connection.
     async fn pair(spare_bytes: i64) -> (PrefixedStream, TcpStream) {
-        let room = BufferRoom::new(1 << 20);
+        let room = BufferScale::new(1 << 20);
         room.sample(spare_bytes, 0);
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let client = TcpStream::connect(listener.local_addr().unwrap())

@@ -11,8 +11,8 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 
 use super::frame::{self, Control, Decoder};
 use crate::actor::Transport;
-use crate::actor::mailbox::buffer_room::BufferRoom;
 use crate::actor::mailbox::transport::BadFrame;
+use crate::actor::memory::buffers::scale::BufferScale;
 use crate::listener::stream::PeerActivity;
 
 /// Maximum payload of an outgoing frame.
@@ -175,7 +175,7 @@ impl<S: AsyncRead + AsyncWrite + PeerActivity + Unpin> Transport for WebSocketTr
         self.socket.reset_for_memory()
     }
 
-    fn limit_buffers(&mut self, room: &Arc<BufferRoom>) {
+    fn limit_buffers(&mut self, room: &Arc<BufferScale>) {
         self.socket.limit_buffers(room);
     }
 

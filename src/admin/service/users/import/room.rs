@@ -21,7 +21,7 @@ const SPARE_BYTES_MIN: usize = 1 << 20;
 
 impl Admin {
     fn spare_import_bytes(&self) -> usize {
-        usize::try_from(self.node.memory_room().spare_bytes().max(0))
+        usize::try_from(self.node.memory_admission().spare_bytes().max(0))
             .unwrap_or(usize::MAX)
             .max(SPARE_BYTES_MIN)
     }
@@ -35,7 +35,7 @@ impl Admin {
     pub(super) fn import_rows_max(&self) -> usize {
         let stored_max = self
             .node
-            .memory_room()
+            .memory_admission()
             .status()
             .and_then(|it| usize::try_from(it.mark_bytes.saturating_add(it.stored.users)).ok())
             .unwrap_or(usize::MAX);

@@ -20,7 +20,7 @@ use crate::actor::auth::explain::{
 use crate::actor::auth::refusals::Refused;
 use crate::actor::client::Client;
 use crate::actor::findings::{RefusalCause, cause_of_fault};
-use crate::actor::mailbox::byte_budget::Charge;
+use crate::actor::memory::buffers::byte_budget::Charge;
 use crate::session::{FaultKind, Ticket};
 use crate::telemetry::native_metrics::LoginFailure;
 

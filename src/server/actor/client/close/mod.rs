@@ -311,7 +311,7 @@ impl Client {
             .fetch_sub(1, Ordering::Relaxed);
         self.local
             .node()
-            .memory_room()
+            .memory_admission()
             .connection_closed(self.accepted.secure);
         if self.acceptance.is_accepted() {
             self.local

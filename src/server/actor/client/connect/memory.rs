@@ -30,7 +30,7 @@ impl Client {
         let will_bytes = will.map_or(0, |it| message_bytes(&it.message));
         let bytes = session_bytes(&identity.facts) + will_bytes;
         let peak_bytes = bytes + MemoryStatus::WILL_COPIES * will_bytes;
-        let memory = node.memory_room();
+        let memory = node.memory_admission();
         let is_known = || {
             let route = node.routing.client(identity.client());
             route.is_some_and(|route| route.state().persistent)

@@ -14,11 +14,11 @@ use std::sync::Arc;
 use actix::Context;
 use bytestring::ByteString;
 
-use crate::actor::mailbox::byte_budget::Charge;
 use crate::actor::mailbox::inbox::Mailbox;
 use crate::actor::mailbox::patterns::{
     Finish, Note, Outlet, PatternClient, PatternConnection, PatternSource, Patterns,
 };
+use crate::actor::memory::buffers::byte_budget::Charge;
 use crate::auth::Principal;
 use crate::mqtt::{Message, Packet, PublishRefusal, QoS, ReasonCode, UserProperties};
 use crate::session::kubemq::{Destination, Pattern, Refusal, Subscriptions, WILL_PREFIX, channel};

@@ -22,7 +22,7 @@ use tokio::sync::oneshot;
 
 use crate::actor::client::Client;
 use crate::actor::flow::receiver_window::{Delayed, ReceiverKey, Turn, Wait};
-use crate::actor::mailbox::byte_budget::Charge;
+use crate::actor::memory::buffers::byte_budget::Charge;
 use crate::actor::publish::backpressure;
 use crate::mqtt::{GroupId, Message, QoS};
 use crate::routing::affinity::Affinity;

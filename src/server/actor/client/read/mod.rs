@@ -21,9 +21,9 @@ use tokio::sync::oneshot;
 use crate::actor::flow::credits::Spent;
 use crate::actor::flow::rate_limit::RateUsage;
 use crate::actor::flow::read_ahead::ReadAhead;
-use crate::actor::flow::read_budget::{PartialPacket, ReadBudget};
 use crate::actor::mailbox::clock;
 use crate::actor::mailbox::transport::BadFrame;
+use crate::actor::memory::buffers::read_budget::{PartialPacket, ReadBudget};
 
 use super::Client;
 use super::buffers::{READ_BUFFER, READ_BUFFER_BYTES};

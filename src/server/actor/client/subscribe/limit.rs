@@ -46,7 +46,7 @@ impl Client {
         let node = self.local.node();
         let bytes = price(&node.routing, &subscriptions);
         if self.rules().limits.allows_subscriptions(count, weight)
-            && node.memory_room().is_ample(Need::Growth, bytes)
+            && node.memory_admission().is_ample(Need::Growth, bytes)
             && let Ok(charge) = node.try_charge(Cost::item(Need::Growth, bytes))
         {
             return self.subscribe(ticket, subscriptions, Some(charge));

@@ -16,9 +16,9 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::actor::client::Client;
 use crate::actor::context::ServerContext;
-use crate::actor::flow::payloads::{PayloadHolders, PayloadKey};
-use crate::actor::mailbox::buffer_room::BATCH_BYTES;
 use crate::actor::mailbox::patterns;
+use crate::actor::memory::buffers::payloads::{PayloadHolders, PayloadKey};
+use crate::actor::memory::buffers::scale::BATCH_BYTES;
 use crate::actor::worker::fetch::{RELOADED_BYTES_MIN, task_failed};
 use crate::cluster::blocking::blocking_read;
 use crate::mqtt::{Packet, Source};

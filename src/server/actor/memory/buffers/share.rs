@@ -1,7 +1,7 @@
 //! The shares of the memory budget.
 //!
 //! They add up to more than the budget, because few buffers are full at the same time. Most shrink
-//! with the free memory, through `ServerContext::buffer_limit` or `BufferRoom::fit`.
+//! with the free memory, through `ServerContext::buffer_limit` or `BufferScale::fit`.
 
 /// A use of the memory budget.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

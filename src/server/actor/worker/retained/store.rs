@@ -11,7 +11,7 @@ use futures_util::future::join_all;
 
 use crate::actor::context::ServerContext;
 use crate::actor::context::retained_digests::RetainedPayload;
-use crate::actor::mailbox::buffer_room::BATCH_BYTES;
+use crate::actor::memory::buffers::scale::BATCH_BYTES;
 use crate::actor::worker::fetch::RELOADED_BYTES_MIN;
 use crate::cluster::blocking::blocking_read;
 use crate::cluster::{Cluster, SubmitError};

@@ -31,7 +31,7 @@ const STALL_MAX: Duration = Duration::from_secs(5);
 
 /// The memory that a node's buffers may use.
 #[derive(Debug)]
-pub struct BufferRoom {
+pub struct BufferScale {
     budget_bytes: usize,
     floor_bytes: AtomicUsize,
     spare_bytes: AtomicI64,
@@ -42,7 +42,7 @@ pub struct BufferRoom {
     pub(crate) socket_excess: SocketExcess,
 }
 
-impl BufferRoom {
+impl BufferScale {
     /// It lowers no limit until the first sample.
     pub fn new(budget_bytes: usize) -> Arc<Self> {
         Arc::new(Self {
@@ -201,7 +201,7 @@ mod tests {
 
     #[test]
     fn a_limit_is_its_share_of_the_budget_or_of_the_available_memory() {
-        let room = BufferRoom::new(960);
+        let room = BufferScale::new(960);
         assert_eq!(room.fit(5000), 5000);
         // Spare and held bytes; then the limits for a third of the budget, and for more than all.
         for (spare, held, expected) in [
@@ -217,7 +217,7 @@ mod tests {
 
     #[test]
     fn a_limit_that_is_set_after_the_start_lowers_the_floor() {
-        let room = BufferRoom::new(16_000);
+        let room = BufferScale::new(16_000);
         room.set_limit(160);
         room.sample(0, 0);
         assert_eq!(room.fit(16_000), 10);
@@ -225,7 +225,7 @@ mod tests {
 
     #[test]
     fn sockets_lower_the_allowance_at_once_and_only_while_they_are_busy_or_full() {
-        let room = BufferRoom::new(1 << 30);
+        let room = BufferScale::new(1 << 30);
         room.sample(16 << 20, 0);
         assert_eq!(room.send_bytes(), 1 << 20);
         (0..64).for_each(|_| room.sending.count());
@@ -239,7 +239,7 @@ mod tests {
 
     #[test]
     fn socket_buffers_may_take_the_spare_memory_and_always_the_floor() {
-        let room = BufferRoom::new(1600);
+        let room = BufferScale::new(1600);
         for (spare, held, excess) in [(0, 900, 0), (-50, 900, 50), (-500, 130, 30), (-500, 100, 0)]
         {
             room.sample(spare, 0);
@@ -251,7 +251,7 @@ mod tests {
 
     #[test]
     fn stalled_sockets_are_closed_only_near_the_reserve_and_sooner_deep_within_it() {
-        let room = BufferRoom::new(1600);
+        let room = BufferScale::new(1600);
         for (spare, expected) in [
             (100, [false, false]),
             (0, [false, true]),

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::{Buf, Bytes, BytesMut};
 
-use crate::actor::mailbox::buffer_room::BufferRoom;
+use crate::actor::memory::buffers::scale::BufferScale;
 use crate::mqtt::codec;
 use crate::session::LazyBox;
 
@@ -46,7 +46,7 @@ impl ReadBudget {
         self.fitted.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn fit(&self, room: &BufferRoom) {
+    pub(crate) fn fit(&self, room: &BufferScale) {
         self.fitted.store(room.fit(self.max), Ordering::Relaxed);
     }
 
@@ -284,7 +284,7 @@ mod tests {
         let packet = publish_of(100_000);
         let [mut first, mut second] = [(); 2].map(|()| PartialPacket::new(Arc::clone(&budget)));
         assert!(first.append(&packet[..50_000], MAX));
-        let room = BufferRoom::new(240_000);
+        let room = BufferScale::new(240_000);
         room.sample(0, 0);
         budget.fit(&room);
         assert!(!second.append(&packet[..2_000], MAX));
