@@ -119,6 +119,7 @@ impl<M: Fn(&mut Footprint) -> Option<MemoryUse>> Monitor<M> {
     ) -> MemoryStatus {
         let room = self.node.memory_admission();
         let (own_connection_bytes, socket_bytes) = room.connection_bytes();
+        let socket_bytes = socket_bytes * u64::from(!measured.has_kernel_bytes);
         let of_peers: u64 = peers
             .iter()
             .filter_map(|peer| Some(room.status_of(*peer)?.own_connection_bytes))

@@ -417,7 +417,7 @@ fn reserve<'a>(
         } else {
             None
         };
-        let bytes = message.size_bytes();
+        let bytes = message.memory_bytes();
         let commands = |queues: u64| {
             queues.min(cluster.shards().into()) + u64::from(is_retained) + u64::from(via_outbox)
         };

@@ -78,10 +78,6 @@ impl EarlyDrops {
             || message.is_expired(now_ms)
             || !node.knows_subscriptions()
             || is_report_heard(node, message)
-            || !cluster
-                .peers()
-                .into_iter()
-                .all(|peer| announces_room(node, peer))
         {
             return;
         }
@@ -236,9 +232,7 @@ impl ServerContext {
     /// node's earlier commands.
     #[doc(hidden)]
     pub async fn announce_room(&self, shard: ShardId) -> Result<(), SubmitError> {
-        if let Some(cluster) = self.cluster().filter(|cluster| cluster.has_peers())
-            && announces_room(self, self.id())
-        {
+        if let Some(cluster) = self.cluster().filter(|cluster| cluster.has_peers()) {
             cluster.barrier(shard).await?;
         }
         Ok(())
@@ -256,11 +250,6 @@ impl ServerContext {
         self.cluster()
             .is_some_and(|cluster| cluster.read(shard, is_nearly_full) == Some(true))
     }
-}
-
-/// Release 0.4.0 has the same protocol version, but neither announces room nor reports its memory.
-fn announces_room(node: &ServerContext, member: NodeId) -> bool {
-    node.memory_admission().status_of(member).is_some()
 }
 
 /// Whether somebody would get the report of a drop, even as a dead message.

@@ -21,7 +21,7 @@ pub(super) fn permit(
     request: Request<'_>,
 ) -> Result<Option<Box<Permit>>, Wait> {
     let is_broadcast = matches.clients.len() + matches.groups.len() >= QUEUES_MIN;
-    let is_large = is_uploaded(message.payload.len());
+    let is_large = is_uploaded(message.memory_bytes());
     if !is_broadcast && !is_large {
         return Ok(None);
     }
@@ -40,7 +40,7 @@ pub(super) fn permit(
     let commands = queues.min(node.shard_count().into())
         + usize::from(message.retain)
         + usize::from(request.exchange.is_some());
-    let upload_bytes = usize::from(is_large) * commands * message.payload.len();
+    let upload_bytes = usize::from(is_large) * commands * message.memory_bytes();
     let limit = match (upload_bytes, broadcast_bytes) {
         (0, 0) => return Ok(None),
         (0, _) => &node.limits.broadcasts,

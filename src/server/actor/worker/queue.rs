@@ -52,7 +52,7 @@ const READ_MAX: usize = 64;
 /// Limits of one batch for the client actor. The next batch follows once this one is written, which
 /// bounds the backlog of an unwritable socket.
 const BATCH_MESSAGES_MAX: usize = 512;
-const BATCH_BYTES_MAX: usize = buffer_room::BATCH_BYTES;
+const BATCH_BYTES_MAX: usize = scale::BATCH_BYTES;
 /// A batch of this size can fill the write buffer, so its messages count until they are written.
 const BATCH_BYTES_COUNTED: usize = 64 * 1024;
 

@@ -11,6 +11,7 @@ use bytestring::ByteString;
 
 use crate::actor::client::Client;
 use crate::actor::mailbox::clock;
+use crate::actor::memory::buffers::Share;
 use crate::actor::{publish, shared};
 use crate::mqtt::{Delivery, GroupId, Message, Origin, QoS, Source, SubscriptionIds};
 use crate::replica::command::QueueStep;
@@ -18,8 +19,6 @@ use crate::replica::{Command, Extension, marked_without_content, since};
 use crate::session::{AckOutcome, KeptMemory, RefusedDelivery};
 use crate::signal::refused_delivery::{REASON, Refusal};
 
-/// The kept messages of all connections take at most one of this many parts of the memory budget.
-const BUDGET_PARTS: u64 = 64;
 /// The topic in the report of a message that was not kept.
 const UNKNOWN_TOPIC: &str = "troupemq-unknown";
 
@@ -49,7 +48,7 @@ impl Client {
     /// once for each message in flight, so a client that acknowledges nothing leaves room for others.
     pub(super) fn keep_last_sent(&mut self, message: &Arc<Message>) {
         let node = self.local.node();
-        let bytes_max = node.resources().budget_share(BUDGET_PARTS) / node.arbiter_count().max(1);
+        let bytes_max = node.resources().share(Share::SentMessages) / node.arbiter_count().max(1);
         let in_flight = usize::from(self.outbound.window).saturating_sub(self.machine.send_quota());
         let kept = KEPT.with(|memory| {
             let room = bytes_max.saturating_sub(memory.used_bytes()) / in_flight.max(1);

@@ -43,6 +43,8 @@ pub enum Share {
     HubInboxes,
     /// One batch of a connector.
     ConnectorBatch,
+    /// The sent messages of clean sessions, which are kept for the report of a refusal.
+    SentMessages,
 }
 
 impl Share {
@@ -61,6 +63,7 @@ impl Share {
             Self::OneQueue | Self::SseStreams | Self::GroupEntries | Self::EndedSessions => 16,
             Self::Answers => 24,
             Self::HubInboxes | Self::ConnectorBatch => 32,
+            Self::SentMessages => 64,
         }
     }
 
