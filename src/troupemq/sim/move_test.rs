@@ -2,7 +2,7 @@
 
 use crate::cluster::Protocol;
 use crate::mqtt::QoS;
-use crate::replica::{ShardId, since};
+use crate::replica::ShardId;
 
 use super::node::SHARDS;
 use super::oracle::Ending;
@@ -79,10 +79,11 @@ fn an_expired_message_is_not_resent_after_its_successor() {
     assert!(!has(&world, "all-2", expired));
 }
 
-/// Whether a message arrives that was queued after its subscriber's node froze, and has expired.
-/// The subscriber already has an earlier message, which expires too.
-fn gets_an_unsent_message_after_its_expiry(protocol: Protocol) -> bool {
-    let mut world = idle(1, protocol, |world| leader(world, 1));
+/// The message is queued after its subscriber's node froze. The subscriber already has an earlier
+/// message, which expires too.
+#[test]
+fn an_expired_message_that_a_lost_node_never_sent_does_not_arrive() {
+    let mut world = idle(1, Protocol::default(), |world| leader(world, 1));
     let old = leader(&world, 0);
     let new = leader(&world, 1);
     move_to(&mut world, "all-2", old);
@@ -102,19 +103,7 @@ fn gets_an_unsent_message_after_its_expiry(protocol: Protocol) -> bool {
             && (has(world, "all-2", unsent) || world.oracle.is_reported(unsent, "all-2", false))
     });
     assert!(has(&world, "all-2", kept));
-    has(&world, "all-2", unsent)
-}
-
-#[test]
-fn an_expired_message_that_a_lost_node_never_sent_does_not_arrive() {
-    let before = Protocol {
-        max: since::ASSUMED_SENT - 1,
-        ..Protocol::default()
-    };
-    assert_eq!(
-        [before, Protocol::default()].map(gets_an_unsent_message_after_its_expiry),
-        [true, false]
-    );
+    assert!(!has(&world, "all-2", unsent));
 }
 
 /// Whether a queued message expires when the leader of its shard restarts with a clock that is

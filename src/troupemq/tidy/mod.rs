@@ -71,13 +71,14 @@ fn no_session_is_read_through_an_accessor_that_copies_it() {
 /// logs, and writes before the version is raised, depend on a version up to that.
 #[test]
 fn few_checks_name_a_version_up_to_that_of_the_previous_release() {
-    const PREVIOUS_RELEASE: u16 = 9;
-    // The check at the start, `is_supported`, is the tenth.
-    const CHECKS_MAX: usize = 9;
+    /// These are permanent, so each release adds its own to this number.
+    const REPLAY_CHECKS_MAX: usize = 17;
+    const OTHER_CHECKS_MAX: usize = 2;
+    let previous_release = crate::cluster::Protocol::default().max - 1;
     let old_name = |line: &String| {
         let (name, version) = line.split_once("const ")?.1.split_once(": u16 = ")?;
         let version: u16 = version.strip_suffix(';')?.parse().ok()?;
-        (version <= PREVIOUS_RELEASE).then(|| name.to_owned())
+        (version <= previous_release).then(|| name.to_owned())
     };
     let mut constants = lines_with("core/replica", &[": u16 = "]);
     constants.retain(|line| line.contains("since.rs:"));
@@ -90,11 +91,12 @@ fn few_checks_name_a_version_up_to_that_of_the_previous_release() {
     let mut found = lines_with("", &["since::"]);
     found.retain(|line| !line.contains("compat.rs:"));
     found.retain(|line| patterns.iter().any(|it| line.contains(it.as_str())));
-    assert!(
-        (1..=CHECKS_MAX).contains(&found.len()),
-        "{}",
-        found.join("\n")
-    );
+    let (replay, other): (Vec<_>, Vec<_>) = found
+        .into_iter()
+        .partition(|line| line.contains("has(since::"));
+    for (checks, max) in [(replay, REPLAY_CHECKS_MAX), (other, OTHER_CHECKS_MAX)] {
+        assert!((1..=max).contains(&checks.len()), "{}", checks.join("\n"));
+    }
 }
 
 fn lines_with(folder: &str, words: &[&str]) -> Vec<String> {

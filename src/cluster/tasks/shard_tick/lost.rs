@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 use super::{EXPIRE_OUTBOX_FRACTION, InFlight, TICK};
 use crate::env::clock::sleep_aligned;
 use crate::fault_injection::{InjectedFault, is_injected};
-use crate::replica::{Command, Extension, Incarnation, LostScan, NodeId, since};
+use crate::replica::{Command, Extension, Incarnation, LostScan, NodeId};
 use crate::shard::Shard;
 use crate::state::ClusterState;
 
@@ -54,13 +54,6 @@ async fn end_connections(
     shard: &Shard,
     (of, incarnation): (NodeId, Incarnation),
 ) -> Option<()> {
-    if node.cluster_version() < since::STEPWISE_ENDS {
-        let all = Command::NodeDown {
-            node: of,
-            incarnation,
-        };
-        return apply(node, shard, all).await;
-    }
     let mut scan = LostScan::new(of, incarnation);
     let mut is_first = true;
     let began = Instant::now();
