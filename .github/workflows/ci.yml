@@ -63,9 +63,10 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     # The tests install Debian packages, create network namespaces and mount file systems.
+    # Those with a memory limit create a group below the root of cgroup v2.
     container:
       image: rust:1.95-bookworm
-      options: --privileged --init
+      options: --privileged --init --cgroupns host
     steps:
       - uses: actions/checkout@v5
         with:

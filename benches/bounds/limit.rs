@@ -15,23 +15,19 @@ use crate::common::suite::Run;
 
 const LIMIT_BYTES: u64 = 512 * MIB;
 
-/// A memory cgroup below this process's own, until this is dropped.
+/// A memory cgroup, until this is dropped. With cgroup v1, it is below this process's own. With v2,
+/// it is below the root, because no other group with processes passes the memory controller on.
 struct Cgroup(PathBuf);
 
 impl Cgroup {
     fn create(number: usize) -> Result<Self, Failure> {
         let own = fs::read_to_string("/proc/self/cgroup")?;
-        let path = |marker: &str| {
-            own.lines()
-                .find_map(|line| Some(line.split_once(marker)?.1.to_owned()))
-        };
-        let (parent, limit) = match (path(":memory:"), path("0::")) {
-            (Some(version_1), _) => (
-                format!("/sys/fs/cgroup/memory{version_1}"),
+        let (parent, limit) = match own.lines().find_map(|line| line.split_once(":memory:")) {
+            Some((_, path)) => (
+                format!("/sys/fs/cgroup/memory{path}"),
                 "memory.limit_in_bytes",
             ),
-            (None, Some(version_2)) => (format!("/sys/fs/cgroup{version_2}"), "memory.max"),
-            (None, None) => return Err("this process has no memory cgroup".into()),
+            None => ("/sys/fs/cgroup".to_owned(), "memory.max"),
         };
         let group = Self(
             PathBuf::from(parent).join(format!("troupemq-bench-{}-{number}", std::process::id())),

@@ -1,7 +1,8 @@
-//! A memory limit that the kernel enforces, as in a pod: a cgroup below the test's own.
+//! A memory limit that the kernel enforces, as in a pod. It needs root.
 //!
-//! It needs root. With cgroup v2, the test's group must also pass the memory controller on to its
-//! children, which a group with processes can do only at the root of the hierarchy.
+//! With cgroup v1, the node's group is below the test's own. With v2, a group that has processes
+//! cannot pass the memory controller on to its children, unless it is the root of the hierarchy. So
+//! the node's group is below that root, which a container sees only with `--cgroupns host`.
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -11,9 +12,6 @@ pub const MIB: u64 = 1024 * 1024;
 
 /// The names that differ between the versions of cgroups.
 struct Version {
-    /// Precedes the group's path in `/proc/self/cgroup`.
-    marker: &'static str,
-    mount_point: &'static str,
     limit: &'static str,
     /// 0 in this file keeps the group out of swap.
     swap: &'static str,
@@ -23,24 +21,18 @@ struct Version {
     anonymous: &'static str,
 }
 
-static VERSIONS: [Version; 2] = [
-    Version {
-        marker: ":memory:",
-        mount_point: "/sys/fs/cgroup/memory",
-        limit: "memory.limit_in_bytes",
-        swap: "memory.swappiness",
-        events: "memory.oom_control",
-        anonymous: "rss",
-    },
-    Version {
-        marker: "0::",
-        mount_point: "/sys/fs/cgroup",
-        limit: "memory.max",
-        swap: "memory.swap.max",
-        events: "memory.events",
-        anonymous: "anon",
-    },
-];
+static V1: Version = Version {
+    limit: "memory.limit_in_bytes",
+    swap: "memory.swappiness",
+    events: "memory.oom_control",
+    anonymous: "rss",
+};
+static V2: Version = Version {
+    limit: "memory.max",
+    swap: "memory.swap.max",
+    events: "memory.events",
+    anonymous: "anon",
+};
 
 /// The cgroup of one node, through all its starts. Drop it after the process has ended.
 pub struct MemoryLimit {
@@ -52,16 +44,10 @@ impl MemoryLimit {
     pub(super) fn new(bytes: u64) -> io::Result<Self> {
         static NEXT: AtomicUsize = AtomicUsize::new(0);
         let groups = fs::read_to_string("/proc/self/cgroup")?;
-        let own_group = |version: &'static Version| {
-            let (_, path) = groups
-                .lines()
-                .find_map(|line| line.split_once(version.marker))?;
-            Some((version, format!("{}{path}", version.mount_point)))
+        let (version, parent) = match groups.lines().find_map(|it| it.split_once(":memory:")) {
+            Some((_, own)) => (&V1, format!("/sys/fs/cgroup/memory{own}")),
+            None => (&V2, "/sys/fs/cgroup".to_owned()),
         };
-        let (version, parent) = VERSIONS
-            .iter()
-            .find_map(own_group)
-            .ok_or_else(|| io::Error::other("this process has no memory cgroup"))?;
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
         let group = PathBuf::from(parent).join(format!("troupemq-test-{}-{number}", process::id()));
         fs::create_dir(&group)?;
