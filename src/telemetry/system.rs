@@ -18,16 +18,20 @@ pub fn memory_limit_bytes() -> Option<u64> {
     Reading::current().usable_bytes()
 }
 
-/// The memory that the kernel cannot reclaim, and its limit.
+/// The memory that the process cannot do without, and its limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct MemoryUse {
     /// The limit of the control group, or else the machine's memory.
     pub limit_bytes: u64,
-    /// The use of that group without its file cache, or else the process's anonymous memory.
+    /// The use of that group, or else the process's anonymous memory. Of the group's file cache, it
+    /// includes only the program's code.
     pub used_bytes: u64,
     /// The part of that in the kernel's socket buffers. Only cgroup v2 includes them.
     pub socket_bytes: u64,
+    /// Whether `used_bytes` includes the kernel's structures, such as those of each socket. That
+    /// needs cgroup v2 and Linux 5.18.
+    pub has_kernel_bytes: bool,
 }
 
 /// `None` if the operating system does not report it.

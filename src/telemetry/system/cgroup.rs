@@ -10,32 +10,50 @@ use procfs::{FromBufRead, ProcessCGroups};
 
 /// The lowest limit from the process's own group upwards. `None` if no group has one.
 pub(super) fn memory_limit_bytes() -> Option<u64> {
-    lowest_limit(read_file).map(|(bytes, _)| bytes)
+    lowest_limit(read_file)
 }
 
-/// The file that has that limit.
-pub(super) fn limit_file() -> Option<PathBuf> {
-    lowest_limit(read_file).map(|(_, file)| file)
+/// The process's own group and its ancestors, innermost first.
+pub(super) fn groups() -> Vec<Group> {
+    let mut groups = possible_groups(read_file);
+    groups.retain(|group| group.directory.is_dir());
+    groups
+}
+
+/// A group that can limit the process's memory.
+#[derive(PartialEq)]
+pub(super) struct Group {
+    pub directory: PathBuf,
+    pub version: Version,
+}
+
+impl Group {
+    pub(super) fn limit_files(&self) -> impl Iterator<Item = PathBuf> {
+        let names: &[&str] = match self.version {
+            Version::V1 => &["memory.limit_in_bytes"],
+            // Above `memory.high`, the kernel throttles the process until it hardly runs.
+            Version::V2 => &["memory.max", "memory.high"],
+        };
+        names.iter().map(|name| self.directory.join(name))
+    }
+}
+
+/// Without a limit, v2 has `max` in the file, and v1 a number larger than any machine's memory.
+pub(super) fn parse_limit(text: &str) -> Option<u64> {
+    text.trim().parse().ok()
 }
 
 fn read_file(path: &Path) -> Option<String> {
     std::fs::read_to_string(path).ok()
 }
 
-#[derive(Clone, Copy)]
-enum Version {
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Version {
     V1,
     V2,
 }
 
 impl Version {
-    fn limit_file(self) -> &'static str {
-        match self {
-            Self::V1 => "memory.limit_in_bytes",
-            Self::V2 => "memory.max",
-        }
-    }
-
     fn usual_mount_point(self) -> &'static Path {
         Path::new(match self {
             Self::V1 => "/sys/fs/cgroup/memory",
@@ -63,7 +81,15 @@ impl Version {
     }
 }
 
-fn lowest_limit(read: impl Fn(&Path) -> Option<String>) -> Option<(u64, PathBuf)> {
+fn lowest_limit(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
+    possible_groups(&read)
+        .iter()
+        .flat_map(Group::limit_files)
+        .filter_map(|file| parse_limit(&read(&file)?))
+        .min()
+}
+
+fn possible_groups(read: impl Fn(&Path) -> Option<String>) -> Vec<Group> {
     let groups = read(Path::new("/proc/self/cgroup")).unwrap_or_default();
     let groups =
         ProcessCGroups::from_buf_read(groups.as_bytes()).unwrap_or(ProcessCGroups(Vec::new()));
@@ -73,24 +99,23 @@ fn lowest_limit(read: impl Fn(&Path) -> Option<String>) -> Option<(u64, PathBuf)
         .filter_map(|line| MountInfo::from_line(line).ok())
         .collect();
 
-    let mut files = Vec::new();
+    let mut found = Vec::new();
     for version in [Version::V1, Version::V2] {
         let listed = mounts.iter().filter(|mount| version.is_mounted_by(mount));
         let listed = listed.map(|mount| (mount.mount_point.as_path(), Path::new(&mount.root)));
         // Some sandboxes provide the files without listing a cgroup mount.
         for (mount_point, root) in listed.chain([(version.usual_mount_point(), Path::new("/"))]) {
             let own = below(root, version.own_group(&groups));
-            files.extend(
-                own.ancestors()
-                    .map(|group| mount_point.join(group).join(version.limit_file())),
-            );
+            for path in own.ancestors() {
+                let directory = mount_point.join(path);
+                let group = Group { directory, version };
+                if !found.contains(&group) {
+                    found.push(group);
+                }
+            }
         }
     }
-    // Without a limit, v2 has `max` in the file, and v1 a number larger than any machine's memory.
-    files
-        .into_iter()
-        .filter_map(|file| Some((read(&file)?.trim().parse::<u64>().ok()?, file)))
-        .min_by_key(|(bytes, _)| *bytes)
+    found
 }
 
 /// The path of `group` relative to the root of a mount. It is empty if the mount does not contain
@@ -125,7 +150,6 @@ mod tests {
                 .find(|(name, _)| Path::new(name) == path)
                 .map(|(_, text)| (*text).into())
         })
-        .map(|(bytes, _)| bytes)
     }
 
     #[test]
@@ -148,6 +172,21 @@ mod tests {
                 limit("0::/system.slice/mq.service\n", V2_MOUNT, &files),
                 expected
             );
+        }
+    }
+
+    #[test]
+    fn the_throttling_limit_of_version_2_counts_too() {
+        for (high, max, expected) in [
+            ("200\n", "500\n", 200),
+            ("200\n", "max\n", 200),
+            ("700\n", "500\n", 500),
+        ] {
+            let files = [
+                ("/sys/fs/cgroup/a/memory.high", high),
+                ("/sys/fs/cgroup/a/b/memory.max", max),
+            ];
+            assert_eq!(limit("0::/a/b\n", V2_MOUNT, &files), Some(expected));
         }
     }
 
