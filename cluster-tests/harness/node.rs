@@ -1,5 +1,6 @@
 //! One broker process under test, with its configuration, data directory and logs.
 
+use std::ffi::OsString;
 use std::fs::{self, File};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -107,7 +108,7 @@ impl Node {
     /// do that, records the test as skipped and returns false.
     #[must_use]
     pub fn limit_memory(&mut self, bytes: u64) -> bool {
-        assert!(self.memory_limit.is_none() && self.hosts.is_none());
+        assert!(self.memory_limit.is_none());
         match MemoryLimit::new(bytes) {
             Ok(limit) => {
                 self.within.splice(..0, limit.wrapper());
@@ -206,15 +207,15 @@ impl Node {
 
     fn command(&self) -> Command {
         let program = self.program.clone().unwrap_or_else(program);
-        let mut command = match (&self.hosts, self.within.split_first()) {
-            (Some(hosts), _) => with_hosts(hosts),
-            (None, Some((first, more))) => {
-                let mut command = Command::new(first);
-                command.args(more).arg(program);
-                command
-            }
-            (None, None) => Command::new(program),
-        };
+        let mut words: Vec<OsString> = self.within.iter().map(OsString::from).collect();
+        if let Some(hosts) = &self.hosts {
+            let script = r#"mount --bind "$0" /etc/hosts && exec "$@""#;
+            words.extend(["unshare", "-m", "sh", "-c", script].map(OsString::from));
+            words.push(hosts.into());
+        }
+        words.push(program.into());
+        let mut command = Command::new(&words[0]);
+        command.args(&words[1..]);
         command.envs(self.env.iter().map(|(name, value)| (name, value)));
         command
             .arg("start")
@@ -439,17 +440,6 @@ pub fn private_hosts() -> bool {
         .stderr(Stdio::null())
         .stdout(Stdio::null());
     command.status().is_ok_and(|status| status.success())
-}
-
-/// A shell command that replaces `/etc/hosts` and then execs the program.
-fn with_hosts(hosts: &Path) -> Command {
-    let mut command = Command::new("unshare");
-    let script = "mount --bind \"$0\" /etc/hosts && exec \"$@\"";
-    command
-        .args(["-m", "sh", "-c", script])
-        .arg(hosts)
-        .arg(program());
-    command
 }
 
 fn read(path: &Path) -> String {

@@ -9,10 +9,12 @@ use std::process::Command;
 use std::time::Duration;
 
 use serde_json::Value;
+use troupemq_mqtt::packet::Connect;
 use troupemq_mqtt::{QoS, ReasonCode};
 
 use crate::harness::client::{Client, ConnectError, Options};
 use crate::harness::config::{Config, Files};
+use crate::harness::memory_limit::MIB;
 use crate::harness::node::{Node, private_hosts};
 use crate::harness::permit::{Weight, acquire};
 use crate::harness::script::{python, run};
@@ -23,7 +25,7 @@ use crate::storage::disk::cluster_failures::leave_out;
 
 use super::manifest::{Manifest, list, number, text};
 use super::pod::{Pod, contents};
-use super::sets::{CERT_MANAGER, CLUSTER_TLS, MONITORING};
+use super::sets::{CERT_MANAGER, CLUSTER_TLS, MONITORING, SMALL};
 use super::tools::{succeeded, tools};
 
 /// Time allowed for a replica to join and become a voter on a busy machine.
@@ -62,6 +64,8 @@ pub struct Pods {
     pub own_ports: String,
     nodes: Vec<Node>,
     hosts: PathBuf,
+    /// The memory limit of the pods that are launched from now on.
+    memory_bytes: Option<u64>,
     pub pki: Pki,
     /// Declared last, so that the nodes stop before their files are deleted.
     home: tempfile::TempDir,
@@ -93,6 +97,7 @@ pub fn pods(test: &str, values: &str) -> Option<Pods> {
         own_ports,
         nodes: Vec::new(),
         hosts,
+        memory_bytes: None,
         pki: Pki::new(),
         home,
     };
@@ -156,6 +161,11 @@ impl Pods {
             .find(|(name, _)| name == "EXPECTED_NODES")
             .expect("the number of founders");
         founders.1 = expected_nodes.to_string();
+        if let Some(bytes) = self.memory_bytes
+            && !node.limit_memory(bytes)
+        {
+            self.memory_bytes = None;
+        }
         self.nodes.push(node);
         self.resolve(self.nodes.len());
         self.nodes[ordinal].launch();
@@ -348,6 +358,56 @@ async fn pods_bootstrap_grow_and_shrink_as_documented() {
     pods.nodes[2].launch();
     pods.wait_ready(2);
     pods.wait_members("all are back", &three);
+}
+
+#[tokio::test]
+async fn the_pods_of_a_small_cluster_keep_the_queues_of_a_fleet_through_a_kill() {
+    const DEVICES: usize = 100;
+    let _permit = acquire(Weight::Cluster);
+    let Some(mut pods) = pods("small cluster", SMALL) else {
+        return;
+    };
+    let resources = &pods.manifest.container()["resources"];
+    let memory = ["requests", "limits"].map(|kind| text(&resources[kind]["memory"]));
+    assert_eq!(memory, ["256Mi"; 2]);
+    pods.memory_bytes = Some(256 * MIB);
+    (0..3).for_each(|_| pods.launch(3));
+    if pods.memory_bytes.is_none() {
+        return;
+    }
+    (0..3).for_each(|ordinal| pods.wait_ready(ordinal));
+    pods.wait_voters(3);
+    let user = pods.user();
+    let device = |number: usize| {
+        let name = |connect: &mut Connect| connect.client_id = format!("device-{number}").into();
+        user.clone().persistent().with(name)
+    };
+    for number in 0..DEVICES {
+        Client::subscribed(pods.at(number % 3, "mqtt"), &device(number), &["firmware"])
+            .await
+            .disconnect()
+            .await;
+    }
+    let firmware = vec![7; 100_000];
+    let mut backend = Client::connect(pods.at(0, "mqtt"), &user).await;
+    backend
+        .publish("firmware", &firmware, QoS::AtLeastOnce)
+        .await;
+
+    pods.nodes[0].kill();
+    pods.nodes[0].launch();
+    (0..3).for_each(|ordinal| pods.wait_ready(ordinal));
+    for number in 0..DEVICES {
+        let mut client = Client::connect(pods.at(number % 3, "mqtt"), &device(number)).await;
+        assert!(client.message().await.payload == firmware);
+    }
+    for (ordinal, node) in pods.nodes.iter().enumerate() {
+        let (_, page) = http::get(pods.at(ordinal, "metrics"), "/metrics").expect("metrics");
+        let metrics = http::samples(&page);
+        let gauge = |name| metrics[&format!("troupemq_memory_{name}")] as u64;
+        assert_eq!(["limit_bytes", "full"].map(gauge), [256 * MIB, 0]);
+        assert_eq!(node.memory_limit().oom_kills(), 0);
+    }
 }
 
 /// The endpoint that the ServiceMonitor scrapes serves every series that the alerts use.

@@ -218,6 +218,21 @@ fn the_grace_period_joins_the_extra_configuration_unless_that_has_one() {
 }
 
 #[test]
+fn the_memory_mark_is_off_with_or_without_quotes() {
+    let Some(tools) = tools("memory mark") else {
+        return;
+    };
+    let _permit = acquire(Weight::Node);
+    let cases = ["memoryMark: off", "memoryMark: 'off'"].map(|values| (&[][..], values));
+    for manifest in upgrades(&tools, &cases) {
+        let config = manifest.config();
+        assert!(config.contains("<memory-mark>off</"), "{config}");
+    }
+    let refusal = tools.template("memoryMark: on", &[]).stderr;
+    assert!(refusal.contains("at '/memoryMark'"), "{refusal}");
+}
+
+#[test]
 fn the_threads_and_the_memory_mark_join_the_resources_of_the_extra_configuration() {
     let Some(tools) = tools("threads") else {
         return;

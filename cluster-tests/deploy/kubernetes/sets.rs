@@ -31,6 +31,7 @@ const fn set(name: &'static str, values: &'static str) -> Set {
 
 pub const DEFAULTS: &str = "";
 pub const ONE_NODE: &str = "replicas: 1";
+pub const SMALL: &str = include_str!("../../../k8s/helm/troupemq/values-small.yaml");
 pub const CERT_MANAGER: &str =
     "tls: {enabled: true, certManager: {enabled: true, issuerRef: {name: troupemq-ca}}}";
 pub const CLUSTER_TLS: &str = "cluster: {tls: {enabled: true, certManager: {enabled: true, issuerRef: {name: troupemq-peers-ca}}}}";
@@ -163,6 +164,7 @@ cluster: {tls: {enabled: true, secretName: node-tls, optional: true, hostnameVer
         )
     },
     set("memory mark", "memoryMark: 60%"),
+    set("small cluster", SMALL),
     set("monitoring", MONITORING),
     set("services", SERVICES),
     set("PostgreSQL, presence and Sparkplug", POSTGRESQL),

@@ -538,7 +538,8 @@ persistence:
   whenScaled: Retain
 
 # -- No CPU limit, because a throttled node misses heartbeats. A node derives its memory budget
-# from the memory limit; see docs/limits.md.
+# from the memory limit; see docs/limits.md. In production, set the memory request equal to the
+# limit, because a machine that is short of memory first evicts the pods above their request.
 resources:
   requests:
     cpu: 500m
@@ -549,7 +550,8 @@ resources:
 # as far as its memory limit allows: 8 with 1Gi. See docs/sizing.md.
 threads: 0
 # -- The memory at which the cluster refuses new sessions, retained topics and users: a size, or a
-# percentage of the memory limit, such as 60%. Empty means 50%. See docs/limits.md.
+# percentage of the memory limit, such as 60%. Empty means 50%, and `off` turns all refusals for
+# memory off. See docs/limits.md.
 memoryMark: ""
 
 podDisruptionBudget:

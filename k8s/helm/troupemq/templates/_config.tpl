@@ -96,12 +96,14 @@ with your own users or authenticators, so those get the minimum.
 {{- $resources := regexFind `(?s)<resources\s*(/>|>.*?</resources)` (include "troupemq.extraElements" .) -}}
 {{- $start := "<resources>" -}}
 {{- with .Values.threads }}{{ $start = printf "%s<threads>%d</threads>" $start (int .) }}{{ end -}}
-{{- with .Values.memoryMark }}{{ $start = printf "%s<memory-mark>%s</memory-mark>" $start . }}{{ end -}}
-{{- if not (or .Values.threads .Values.memoryMark) -}}
+{{- /* YAML reads a bare `off` as false. */ -}}
+{{- $mark := kindIs "bool" .Values.memoryMark | ternary "off" .Values.memoryMark -}}
+{{- with $mark }}{{ $start = printf "%s<memory-mark>%s</memory-mark>" $start . }}{{ end -}}
+{{- if not (or .Values.threads $mark) -}}
 {{- $text -}}
 {{- else if and .Values.threads (contains "<threads" $resources) -}}
 {{- fail "threads and <resources><threads> in extraConfig are mutually exclusive: set only one" -}}
-{{- else if and .Values.memoryMark (contains "<memory-mark" $resources) -}}
+{{- else if and $mark (contains "<memory-mark" $resources) -}}
 {{- fail "memoryMark and <resources><memory-mark> in extraConfig are mutually exclusive: set only one" -}}
 {{- else if hasSuffix "</resources" $resources -}}
 {{- regexReplaceAll `<resources\s*>` $text $start -}}
