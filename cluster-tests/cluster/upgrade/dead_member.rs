@@ -56,6 +56,11 @@ async fn two_nodes_serve_the_data_of_commit_7343710e() {
 }
 
 #[tokio::test]
+async fn two_nodes_serve_the_data_of_commit_d861e295() {
+    is_served("d861e295").await;
+}
+
+#[tokio::test]
 async fn old_data_has_a_grace_period_and_shows_the_member_that_its_upgrade_waits_for() {
     const WAITS: &str = "is unfinished: it waits for node1 (not connected);";
     let trio = without_node1("c9333376", |config| {
@@ -77,11 +82,11 @@ async fn old_data_has_a_grace_period_and_shows_the_member_that_its_upgrade_waits
     }
 
     let status = node.status().unwrap();
-    assert_eq!(status["cluster_version"], 9);
+    assert_eq!(status["cluster_version"], 10);
     assert!(status["warnings"].to_string().contains(WAITS), "{status}");
     let metrics = node.metrics();
     for (name, expected) in [
-        ("troupemq_cluster_version", 9.0),
+        ("troupemq_cluster_version", 10.0),
         ("troupemq_cluster_upgrade_unfinished", 1.0),
         ("troupemq_cluster_upgrade_awaited{member=\"node1\"}", 1.0),
         ("troupemq_cluster_upgrade_awaited{member=\"node3\"}", 0.0),

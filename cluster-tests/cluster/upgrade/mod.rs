@@ -336,6 +336,16 @@ async fn the_backup_of_commit_7343710e_is_restored() {
 }
 
 #[tokio::test]
+async fn directories_of_commit_d861e295_are_served() {
+    directories_are_served("d861e295").await;
+}
+
+#[tokio::test]
+async fn the_backup_of_commit_d861e295_is_restored() {
+    backup_is_restored("d861e295").await;
+}
+
+#[tokio::test]
 async fn directories_of_protocol_8_are_served() {
     directories_are_served("protocol-8").await;
 }

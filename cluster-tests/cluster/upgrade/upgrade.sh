@@ -57,8 +57,8 @@ for release in "$@"; do
         build "$commit" "$program"
     fi
     echo "Upgrading from $release"
-    # A release with the fixture of record format 6 has node protocol 9.
-    if git cat-file -e "$commit:cluster-tests/fixtures/record-6" 2>/dev/null; then
+    # A release with the fixture of the grace period has node protocol 10.
+    if git cat-file -e "$commit:cluster-tests/fixtures/grace-period-1" 2>/dev/null; then
         run "$program" cluster::upgrade::a_cluster_with_connectors_and_channels_is_rolled_under_load \
             cluster::upgrade::a_cluster_of_two_releases_loses_nothing_when_its_nodes_are_killed \
             cluster::upgrade::workers::a_member_on_an_older_node_gets_a_repeat_and_a_refused_job_is_reported \

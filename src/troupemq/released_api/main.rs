@@ -1,6 +1,6 @@
 //! Names every public module, type, function, constant, field, variant and method of the releases,
 //! as `cargo doc` lists them. The files beside this one are of commit 5cd2421, and `f9ac5ac6/`,
-//! `94c5fd8c.rs`, `c9333376.rs` and `7343710e.rs` are of those commits.
+//! `94c5fd8c.rs`, `c9333376.rs`, `7343710e.rs` and `d861e295.rs` are of those commits.
 //!
 //! The lists are frozen. If this test stops compiling, add an alias to the `compat` module of the
 //! crate that changed.
@@ -78,6 +78,7 @@ macro_rules! trait_items {
 mod actor;
 mod addon;
 mod admin;
+mod associated_types;
 mod auth;
 mod broker;
 mod cli;
@@ -107,6 +108,8 @@ mod v0_2_0;
 mod v0_3_0;
 #[path = "7343710e.rs"]
 mod v0_4_0;
+#[path = "d861e295.rs"]
+mod v0_5_0;
 
 #[test]
 fn renamed_types_are_aliases_of_the_new_ones() {
