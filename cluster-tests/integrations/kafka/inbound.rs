@@ -1,12 +1,21 @@
 //! From Kafka to MQTT.
 
+use std::ops::Range;
+
 use troupemq_mqtt::QoS::{AtLeastOnce, AtMostOnce};
 
 use super::front::{Front, GARBLED};
 use super::servers::{self, Mock, Reader, Record};
-use super::support::{connect, subscriber, wait_drained, wait_left_out, wait_logged, wait_running};
-use super::{EARLIEST, from_kafka, kafka_file, start, to_kafka};
+use super::support::{
+    RECOVERY, connect, subscriber, wait_drained, wait_failing, wait_left_out, wait_logged,
+    wait_running,
+};
+use super::{EARLIEST, extension, from_kafka, kafka_file, start, to_kafka};
+use crate::harness::client::{Client, Options};
+use crate::harness::config::Config;
+use crate::harness::kit::texts;
 use crate::harness::script::interop_skipped;
+use crate::harness::wait;
 
 #[tokio::test]
 async fn placeholders_fill_a_message_and_a_bad_record_does_not_hold_up_its_partition() {
@@ -165,4 +174,54 @@ async fn a_header_whose_name_is_not_utf_8_is_left_out() {
     );
     assert_eq!(receiver.text().await, "second");
     wait_left_out(&node, "kafka/in", "invalid_header", 1);
+}
+
+#[tokio::test]
+async fn a_refused_mapping_shows_its_lag_and_publishes_each_record_once_after_a_rebalance() {
+    if interop_skipped("Kafka") {
+        return;
+    }
+    const CONNECTOR: &str = "kafka/in";
+    let mock = Mock::new(1, &[("in", 1)]);
+    let write = |numbers: Range<u32>| {
+        let records: Vec<_> = numbers.map(|it| Record::new("k", it.to_string())).collect();
+        servers::write(&mock.servers, "in", &records);
+    };
+    let mapping = from_kafka("in", "in|later", "").replace("kafka-topic>", "kafka-topic-pattern>");
+    let extension = extension(&kafka_file(&mock.servers, "", "", &mapping));
+    let node = extension.start(Config {
+        mqtt: "<queued-messages><max-queue-size>10</max-queue-size><strategy>reject</strategy>\
+               <grace-period>0</grace-period></queued-messages>"
+            .into(),
+        ..Config::default()
+    });
+    let options = Options::v5("backend").persistent();
+    let mut backend = Client::subscribed(node.mqtt(), &options, &["in", "later"]).await;
+    wait_running(&node, CONNECTOR);
+    write(0..1);
+    assert_eq!(backend.text().await, "0");
+    backend.ping().await;
+    backend.disconnect().await;
+
+    let wait_lag = |lag: f64| {
+        wait::until(&format!("the lag is {lag}"), RECOVERY, || {
+            (node.metric("troupemq_kafka_consumer_lag{mapping=\"in\"}") == lag).then_some(())
+        });
+    };
+    write(1..31);
+    wait_failing(&node, CONNECTOR, "storage limit");
+    write(31..51);
+    wait_lag(40.0);
+    // The new topic revokes the partition, and assigns it again.
+    mock.create("later", 1);
+    servers::write(&mock.servers, "later", &[Record::new("k", "later")]);
+    wait_lag(41.0);
+
+    let mut backend = Client::connect(node.mqtt(), &options).await;
+    backend.patience = RECOVERY;
+    let mut received = texts(&mut backend, 51).await;
+    received.retain(|text| text != "later");
+    assert_eq!(received, Vec::from_iter((1..51).map(|it| it.to_string())));
+    wait_lag(0.0);
+    backend.nothing().await;
 }

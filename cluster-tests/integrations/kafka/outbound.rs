@@ -5,10 +5,13 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use troupemq_mqtt::QoS::{AtLeastOnce, AtMostOnce, ExactlyOnce};
 
 use super::servers::{self, Mock, Reader, Record, Tansu};
-use super::support::{Extension, connect, subscriber, wait_drained, wait_running};
+use super::support::{
+    Extension, RECOVERY, connect, subscriber, wait_drained, wait_failing, wait_running,
+};
 use super::{EARLIEST, METADATA, from_kafka, kafka_file, start, to_kafka};
 use crate::harness::client::{Client, Options, publish};
 use crate::harness::script::interop_skipped;
+use crate::harness::wait;
 
 /// Java's `Utils.murmur2`.
 fn murmur2(data: &[u8]) -> u32 {
@@ -328,4 +331,31 @@ async fn the_example_forwards_telemetry_commands_and_all_add_on_topics() {
         (dead.key(), dead.text(), dead.header("hmq-dead-origin")),
         ("$dead/devices/absent/commands", "hello", "extension")
     );
+}
+
+#[tokio::test]
+async fn only_a_message_creates_a_missing_topic_unless_a_property_forbids_it() {
+    if interop_skipped("Kafka") {
+        return;
+    }
+    let mock = Mock::new(1, &[]);
+    let forbidding = "<properties><property><key>allow.auto.create.topics</key><value>false</value></property></properties>";
+    let nodes = [("", "created"), (forbidding, "absent")].map(|(properties, topic)| {
+        let mapping = to_kafka("out", &["n"], topic, "");
+        start(&kafka_file(&mock.servers, properties, &mapping, ""))
+    });
+    for (node, _) in &nodes {
+        wait_failing(node, "kafka/out", "does not exist");
+        let mut client = connect(node.mqtt(), "sensor").await;
+        client.publish("n", b"0", AtLeastOnce).await;
+    }
+    let [(creating, _), (waiting, _)] = &nodes;
+    wait_running(creating, "kafka/out");
+    assert_eq!(Reader::new(&mock.servers, "created").numbers(1).len(), 1);
+    let sent = "kafka_extension_topic_mapping_out_send_count";
+    wait::until("the record is sent again", RECOVERY, || {
+        (waiting.metric(sent) > 1.0).then_some(())
+    });
+    assert_eq!(waiting.metric("kafka_extension_total_success_count"), 0.0);
+    wait_failing(waiting, "kafka/out", "does not exist");
 }

@@ -1,6 +1,6 @@
 //! Servers that fail for one message, for all, or for large batches.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use troupemq_mqtt::QoS;
 
@@ -99,15 +99,23 @@ async fn a_series_of_400_or_422_costs_one_request_for_each_message() {
 }
 
 #[tokio::test]
-async fn a_good_message_does_not_wait_for_the_default_timeout_of_a_hanging_one() {
+async fn a_request_that_takes_half_of_the_default_timeout_is_sent_once() {
     let _permit = acquire(Weight::Node);
-    let receiver = refusing(HANG);
+    let mut receiver = Receiver::start(|request| {
+        if request.payloads().contains(&"0".to_owned()) {
+            std::thread::sleep(Duration::from_secs(7));
+        }
+        (200, "")
+    });
+    receiver.stop();
     let node = node_with(section(&receiver, ""));
-    publish_all(&node, "t", ["bad", "good"]).await;
-    let published = Instant::now();
-    assert_eq!(receiver.payloads(1), ["good"]);
-    let waited = published.elapsed();
-    assert!(waited < Duration::from_secs(15), "{waited:?}");
+    publish_all(&node, "t", numbers(0..20)).await;
+    receiver.listen();
+    receiver.payloads(20);
+    connector::wait_for(&node, "delivered_total", 20);
+    let requests = receiver.requests();
+    let sent: Vec<_> = requests.iter().flat_map(|it| it.payloads()).collect();
+    assert_eq!(sent, numbers(0..20));
 }
 
 #[tokio::test]

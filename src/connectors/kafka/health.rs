@@ -36,6 +36,8 @@ struct State {
     verdict: Option<Result<(), String>>,
     /// Whether Kafka has acknowledged records since the last probe began.
     has_delivered: bool,
+    /// Whether the verdict is that a topic does not exist.
+    lacks_topic: bool,
     /// Set when the mapping has stopped on this node. Threads that are still ending then change
     /// nothing.
     is_closed: bool,
@@ -56,6 +58,7 @@ pub(super) enum ProbeError {
     NoAnswer,
     /// A broker's advertised address cannot be reached.
     Unreachable(String),
+    MissingTopic(String),
     Refused(String),
 }
 
@@ -122,6 +125,10 @@ impl Health {
         self.state.lock().verdict.clone()
     }
 
+    pub fn lacks_topic(&self) -> bool {
+        self.state.lock().lacks_topic
+    }
+
     /// Records that Kafka has acknowledged records, which makes the next probe unnecessary.
     pub fn delivered(&self) {
         self.state.lock().has_delivered = true;
@@ -180,6 +187,10 @@ impl Health {
                     self.state.lock().cause = Some((Kind::Connect, reason.clone()));
                     self.conclude(Err(reason));
                 }
+                Err(ProbeError::MissingTopic(reason)) => {
+                    self.conclude(Err(reason));
+                    self.state.lock().lacks_topic = true;
+                }
                 Err(ProbeError::Refused(reason)) => self.conclude(Err(reason)),
             }
         }
@@ -201,6 +212,9 @@ impl Health {
             match topic.error().map(RDKafkaErrorCode::from) {
                 // The topic is being created.
                 None | Some(RDKafkaErrorCode::LeaderNotAvailable) => {}
+                Some(code @ RDKafkaErrorCode::UnknownTopicOrPartition) => {
+                    return Err(ProbeError::MissingTopic(topic_failure(topic.name(), code)));
+                }
                 Some(code) => return Err(ProbeError::Refused(topic_failure(topic.name(), code))),
             }
         }
@@ -235,6 +249,7 @@ impl Health {
                 .update(|counts| counts.connected = verdict.is_ok());
             state.cause.take_if(|_| verdict.is_ok());
             state.verdict = Some(verdict);
+            state.lacks_topic = false;
         }
     }
 }

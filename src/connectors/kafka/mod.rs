@@ -18,6 +18,7 @@ mod mappings;
 #[cfg(feature = "kafka")]
 mod metrics;
 #[cfg(feature = "kafka")]
+mod paused;
 mod producer;
 #[cfg(feature = "kafka")]
 mod progress;

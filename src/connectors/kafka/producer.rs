@@ -48,13 +48,24 @@ struct Round {
 
 impl Producer {
     /// Creates the client and a thread that probes the topic. Performs blocking I/O.
-    pub fn start(mapping: Arc<ToKafka>, health: Arc<Health>) -> Result<Self, String> {
+    ///
+    /// With `may_create_topic`, each probe asks Kafka to create a missing topic, unless the cluster's
+    /// properties forbid that.
+    pub fn start(
+        mapping: Arc<ToKafka>,
+        health: Arc<Health>,
+        may_create_topic: bool,
+    ) -> Result<Self, String> {
         let context = Context {
             health: Arc::clone(&health),
             round: Mutex::default(),
             finished: Notify::new(),
         };
-        let native = client::producer(&mapping)?
+        let mut config = client::producer(&mapping)?;
+        if !may_create_topic {
+            config.set("allow.auto.create.topics", "false");
+        }
+        let native = config
             .create_with_context(context)
             .map_err(|error| client::creation_failure(&error))?;
         let native: Arc<ThreadedProducer<Context>> = Arc::new(native);

@@ -92,6 +92,13 @@ impl Progress {
             .collect()
     }
 
+    /// Makes the next `take_moved` return the partition again.
+    pub fn mark_moved(&mut self, topic: &str, partition: i32) {
+        if let Some(partition) = self.0.get_mut(topic).and_then(|it| it.get_mut(&partition)) {
+            partition.has_moved = true;
+        }
+    }
+
     /// The next offsets of the partitions that have moved since the last call.
     pub fn take_moved(&mut self) -> Vec<(String, i32, i64)> {
         let mut moved = Vec::new();

@@ -74,17 +74,19 @@ impl KafkaSink {
         }
     }
 
-    async fn take_producer(&mut self) -> Result<Producer, Failure> {
+    async fn take_producer(&mut self, may_create_topic: bool) -> Result<Producer, Failure> {
         if let Some(producer) = self
             .producer
             .take()
-            .filter(|producer| producer.fatal_error().is_none())
+            .filter(|producer| !may_create_topic && producer.fatal_error().is_none())
         {
             return Ok(producer);
         }
         let mapping = Arc::clone(&self.mapping);
         let health = Arc::clone(&self.health);
-        let started = tokio::task::spawn_blocking(move || Producer::start(mapping, health)).await;
+        let started =
+            tokio::task::spawn_blocking(move || Producer::start(mapping, health, may_create_topic))
+                .await;
         started
             .unwrap_or_else(|error| Err(error.to_string()))
             .map_err(Failure::new)
@@ -110,7 +112,9 @@ impl KafkaSink {
         let round: Vec<usize> = (0..batch.len())
             .filter(|&index| verdicts[index] == Verdict::Retry)
             .collect();
-        let producer = self.take_producer().await?;
+        // Only a record creates the topic, so such a producer is not kept for probes.
+        let creates_topic = self.health.lacks_topic() && !round.is_empty();
+        let producer = self.take_producer(creates_topic).await?;
         let mut sent = 0;
         let mut errors = Vec::new();
         for &index in &round {
@@ -152,7 +156,7 @@ impl KafkaSink {
             if sent > 0 {
                 self.health.delivered();
             }
-            self.producer = Some(producer);
+            self.producer = Some(producer).filter(|_| !creates_topic);
             return Ok(());
         }
         errors.retain(|(_, code)| {
@@ -330,6 +334,10 @@ impl Sink for KafkaSink {
         ))
     }
 
+    fn is_repaired_by_write(&self) -> bool {
+        self.health.lacks_topic()
+    }
+
     fn take_cause(&mut self) -> Option<Cause> {
         self.cause.take()
     }
@@ -345,7 +353,7 @@ impl Sink for KafkaSink {
         if std::mem::replace(&mut self.was_down, is_down) && !is_down {
             self.producer = None;
         }
-        match self.take_producer().await {
+        match self.take_producer(false).await {
             Ok(producer) => self.producer = Some(producer),
             Err(failure) => return Some(Err(failure)),
         }

@@ -3,8 +3,10 @@
 //! Each node has one member of the consumer group, on a thread of its own, because the library's
 //! calls block. An offset is committed only after the record's messages are stored.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::mpsc::sync_channel;
 use std::time::{Duration, Instant};
@@ -25,10 +27,11 @@ use troupemq_server::service::{ServiceContext, StartError};
 
 use super::client;
 use super::conversion;
-use super::health::Health;
+use super::health::{Health, PROBE_TIMEOUT};
 use super::history::SharedHistory;
 use super::mappings::Current;
 use super::metrics::Counters;
+use super::paused::Paused;
 use super::progress::{Progress, Sample};
 use super::settings::{FromKafka, KafkaSettings, connector_name};
 use super::starts::Starts;
@@ -40,6 +43,8 @@ const POLL: Duration = Duration::from_millis(100);
 const BATCH_RECORDS_MAX: u64 = 1_000;
 const BATCH_BYTES_MAX: usize = 1 << 20;
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
+/// If publishing a batch takes longer, as under backpressure, the consumer polls at this interval.
+const WAITING_POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// A node that cannot store messages for this long leaves the group, so that others take its
 /// partitions.
 const UNAVAILABLE_MAX: Duration = Duration::from_secs(10);
@@ -114,8 +119,33 @@ struct Source {
 struct Batch {
     records: u64,
     bytes: usize,
-    /// Each message with its topic, partition and offset.
-    messages: Vec<(Message, Position)>,
+    messages: Vec<Pending>,
+}
+
+/// A message that is not published yet.
+struct Pending {
+    message: Message,
+    position: Position,
+    /// `Revocations::count` when its record was read.
+    revocations: u64,
+}
+
+/// The new owner of a revoked partition reads its unpublished records again.
+#[derive(Default)]
+struct Revocations {
+    count: u64,
+    /// The count after the last revocation of each partition.
+    last: BTreeMap<(Arc<str>, i32), u64>,
+}
+
+impl Revocations {
+    fn remove_revoked(&self, messages: &mut Vec<Pending>) {
+        messages.retain(|pending| {
+            let Position(topic, partition, _) = &pending.position;
+            pending.revocations == self.count
+                || self.last.get(&(Arc::clone(topic), *partition)) <= Some(&pending.revocations)
+        });
+    }
 }
 
 #[derive(Clone)]
@@ -143,6 +173,8 @@ impl Source {
             starts: Arc::clone(&self.starts),
             reporter: self.reporter.clone(),
             progress: Mutex::default(),
+            revocations: Mutex::default(),
+            paused: Paused::default(),
             broken: Mutex::default(),
             refusal: Mutex::default(),
         };
@@ -157,6 +189,8 @@ impl Source {
             let context = probed.context();
             let mut subscription = Subscription::default();
             context.health.monitor(&stopped, |timeout| {
+                // After a failure, the lag keeps its last value.
+                _ = context.paused.query_ends(&probed, PROBE_TIMEOUT);
                 subscription.refresh(&probed, &mapping, &context.starts, &context.health, timeout)
             });
         };
@@ -182,21 +216,12 @@ impl Source {
         let mut publisher = self.client.publisher();
         while !self.stop.is_cancelled() {
             let batch = self.poll(consumer)?;
-            if !self.store(&mut publisher, batch.messages)? {
+            if !self.store(consumer, &mut publisher, batch.messages)? {
                 break;
             }
-            let mut offsets = TopicPartitionList::new();
-            for (topic, partition, next) in context.progress.lock().take_moved() {
-                offsets
-                    .add_partition_offset(&topic, partition, Offset::Offset(next))
-                    .map_err(|error| error.to_string())?;
-                self.starts.reach(topic, partition, next);
-            }
-            if offsets.count() > 0 {
-                // This fails for a partition that was revoked meanwhile. Its new owner reads the
-                // records again.
-                _ = consumer.store_offsets(&offsets);
-            }
+            self.store_offsets(consumer, &[])?;
+            let resumed = context.paused.resume(consumer);
+            resumed.map_err(|error| error.to_string())?;
             let refusal = context
                 .refusal
                 .lock()
@@ -209,6 +234,47 @@ impl Source {
             }
         }
         Ok(())
+    }
+
+    /// Stores the offset of each partition's first unpublished record, for the next commit.
+    fn store_offsets(
+        &self,
+        consumer: &BaseConsumer<Context>,
+        unpublished: &[Pending],
+    ) -> Result<(), String> {
+        let mut first_unpublished = BTreeMap::new();
+        for Position(topic, partition, offset) in unpublished.iter().map(|it| &it.position) {
+            first_unpublished
+                .entry((&**topic, *partition))
+                .or_insert(*offset);
+        }
+        let mut offsets = TopicPartitionList::new();
+        let mut progress = consumer.context().progress.lock();
+        for (topic, partition, mut next) in progress.take_moved() {
+            if let Some(first) = first_unpublished.get(&(&*topic, partition)) {
+                next = *first;
+                progress.mark_moved(&topic, partition);
+            }
+            offsets
+                .add_partition_offset(&topic, partition, Offset::Offset(next))
+                .map_err(|error| error.to_string())?;
+            self.starts.reach(topic, partition, next);
+        }
+        drop(progress);
+        if offsets.count() > 0 {
+            // This fails for a partition that was revoked meanwhile. Its new owner reads the
+            // records again.
+            _ = consumer.store_offsets(&offsets);
+        }
+        Ok(())
+    }
+
+    /// Serves the group and the statistics without fetching. It returns messages only if a partition
+    /// is assigned and read within this poll.
+    fn poll_paused(&self, consumer: &BaseConsumer<Context>) -> Result<Vec<Pending>, String> {
+        let paused = &consumer.context().paused;
+        paused.pause(consumer).map_err(|error| error.to_string())?;
+        Ok(self.poll(consumer)?.messages)
     }
 
     /// Waits briefly for a record, and takes those that follow it at once.
@@ -231,7 +297,8 @@ impl Source {
                     let position =
                         Position(Arc::clone(&topic), record.partition(), record.offset());
                     self.note_read(consumer.context(), &position);
-                    self.add(&mut batch, &record, &position, &settings);
+                    let revocations = consumer.context().revocations.lock().count;
+                    self.add(&mut batch, &record, &position, revocations, &settings);
                 }
                 Some(Err(error @ KafkaError::MessageConsumptionFatal(_))) => {
                     return Err(error.to_string());
@@ -264,6 +331,7 @@ impl Source {
         batch: &mut Batch,
         record: &BorrowedMessage<'_>,
         position: &Position,
+        revocations: u64,
         settings: &KafkaSettings,
     ) {
         let fields = Fields::new(
@@ -287,13 +355,14 @@ impl Source {
             match message {
                 Ok(message) => {
                     batch.bytes += message.memory_bytes();
-                    batch.messages.push((
-                        Message {
+                    batch.messages.push(Pending {
+                        message: Message {
                             origin: origin.clone(),
                             ..message
                         },
-                        position.clone(),
-                    ));
+                        position: position.clone(),
+                        revocations,
+                    });
                 }
                 Err(skip) => self.skip(position, LeftOut::Invalid, skip.label(), &skip.to_string()),
             }
@@ -332,32 +401,21 @@ impl Source {
     /// first.
     fn store(
         &mut self,
+        consumer: &BaseConsumer<Context>,
         publisher: &mut Publisher,
-        mut messages: Vec<(Message, Position)>,
+        mut messages: Vec<Pending>,
     ) -> Result<bool, String> {
+        let revocations = &consumer.context().revocations;
         let mut unavailable_since = None;
         while !messages.is_empty() {
-            let publishing = publish_all(
-                publisher,
-                messages.iter().map(|(message, _)| message.clone()),
-            );
-            let stopped = async {
-                self.stop.cancelled().await;
-                tokio::time::sleep(STOP_WAIT).await;
-            };
-            let results = self.runtime.block_on(async {
-                tokio::select! {
-                    results = publishing => Some(results),
-                    () = stopped => None,
-                }
-            });
-            let Some(results) = results else {
+            let mut arrived = Vec::new();
+            let Some(results) = self.publish(consumer, publisher, &messages, &mut arrived)? else {
                 return Ok(false);
             };
             let mut results = results.into_iter();
             let mut stored = 0;
             let mut refusal = None;
-            messages.retain(|(_, position)| match results.next() {
+            messages.retain(|Pending { position, .. }| match results.next() {
                 Some(Ok(())) => {
                     stored += 1;
                     false
@@ -374,7 +432,10 @@ impl Source {
             });
             self.counters.update(|counts| counts.passed += stored);
             self.reporter.delivered(stored);
+            messages.extend(arrived);
+            revocations.lock().remove_revoked(&mut messages);
             let Some(refusal) = refusal else { continue };
+            self.store_offsets(consumer, &messages)?;
             if self.stop.is_cancelled() {
                 return Ok(false);
             }
@@ -385,10 +446,43 @@ impl Source {
             {
                 return Err(refusal.to_string());
             }
-            self.pause(RETRY_PAUSE);
+            let retry_at = Instant::now() + RETRY_PAUSE;
+            while Instant::now() < retry_at && !self.stop.is_cancelled() {
+                messages.extend(self.poll_paused(consumer)?);
+            }
+            revocations.lock().remove_revoked(&mut messages);
             *publisher = self.client.publisher();
         }
         Ok(true)
+    }
+
+    /// Makes one attempt, and adds what it polls meanwhile to `arrived`. Returns `None` if the
+    /// mapping stops first.
+    fn publish(
+        &self,
+        consumer: &BaseConsumer<Context>,
+        publisher: &mut Publisher,
+        messages: &[Pending],
+        arrived: &mut Vec<Pending>,
+    ) -> Result<Option<Vec<Result<(), PublishError>>>, String> {
+        let publishing = publish_all(publisher, messages.iter().map(|it| it.message.clone()));
+        let stopped = async {
+            self.stop.cancelled().await;
+            tokio::time::sleep(STOP_WAIT).await;
+        };
+        let mut attempt = pin!(async {
+            tokio::select! {
+                results = publishing => Some(results),
+                () = stopped => None,
+            }
+        });
+        loop {
+            let part = async { tokio::time::timeout(WAITING_POLL_INTERVAL, &mut attempt).await };
+            match self.runtime.block_on(part) {
+                Ok(results) => return Ok(results),
+                Err(_) => arrived.extend(self.poll_paused(consumer)?),
+            }
+        }
     }
 
     fn skip(
@@ -431,6 +525,8 @@ struct Context {
     reporter: Reporter,
     /// Only the thread that polls uses it.
     progress: Mutex<Progress>,
+    revocations: Mutex<Revocations>,
+    paused: Paused,
     /// Why the consumer must be replaced before it delivers another record.
     broken: Mutex<Option<String>>,
     /// The last error that Kafka returned for the group or a fetch, which probes do not see.
@@ -469,28 +565,18 @@ impl ClientContext for Context {
     }
 
     fn stats(&self, statistics: Statistics) {
-        let partitions = statistics
-            .topics
-            .values()
-            .flat_map(|topic| topic.partitions.values())
-            .filter(|partition| partition.desired);
-        let lag = partitions
-            .filter_map(|partition| {
-                u64::try_from(partition.consumer_lag_stored)
-                    .or(u64::try_from(partition.consumer_lag))
-                    .ok()
-            })
-            .sum();
+        let mut lag = 0;
+        for (name, topic) in &statistics.topics {
+            for partition in topic.partitions.values().filter(|it| it.desired) {
+                let known = u64::try_from(partition.consumer_lag_stored)
+                    .or(u64::try_from(partition.consumer_lag));
+                lag += self.paused.lag(name, partition).or(known.ok()).unwrap_or(0);
+                self.count_deleted(name, partition);
+            }
+        }
         self.counters.update(|counts| counts.lag = lag);
         self.reporter
             .sample_backlog(lag, lag > BATCH_RECORDS_MAX, false);
-        for (name, topic) in &statistics.topics {
-            topic
-                .partitions
-                .values()
-                .filter(|partition| partition.desired)
-                .for_each(|partition| self.count_deleted(name, partition));
-        }
     }
 
     fn error(&self, error: KafkaError, reason: &str) {
@@ -530,11 +616,13 @@ impl ConsumerContext for Context {
                 }
             }
             Rebalance::Revoke(partitions) => {
-                partitions.elements().iter().for_each(|element| {
-                    self.progress
-                        .lock()
-                        .revoke(element.topic(), element.partition())
-                });
+                let Revocations { count, last } = &mut *self.revocations.lock();
+                *count += 1;
+                for element in partitions.elements() {
+                    let (topic, partition) = (element.topic(), element.partition());
+                    self.progress.lock().revoke(topic, partition);
+                    last.insert((topic.into(), partition), *count);
+                }
             }
             Rebalance::Error(_) => {}
         }

@@ -92,7 +92,7 @@ impl CustomSection for WebhookSettings {
                 "A further request header, such as `Authorization`.",
             ))
             .rules([
-                milliseconds("webhook/timeout-ms", 1, "The time allowed for one request. One that holds up other messages can be abandoned after a third of it, but at least 5 s, and is then repeated.")
+                milliseconds("webhook/timeout-ms", 1, "The time allowed for one request.")
                     .default(15_000),
                 Rule::number(
                     "webhook/batch/max-messages",

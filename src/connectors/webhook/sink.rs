@@ -114,10 +114,6 @@ impl Sink for WebhookSink {
             .filter(|_| !self.webhook.drop_statuses.is_empty())
     }
 
-    fn timeout(&self) -> Duration {
-        self.webhook.timeout
-    }
-
     fn for_replays(&self) -> Option<Self> {
         Some(Self::new(Arc::clone(&self.webhook), self.client.clone()))
     }

@@ -1,10 +1,9 @@
 //! Keeps messages that make the external system hang from delaying the others, if the sink allows
 //! concurrent writes.
 //!
-//! A write that holds up later messages for the *patience* is abandoned. After that or a timeout,
-//! writes are abandoned at a short deadline. A message that misses it alone while another passes is
-//! *postponed*: its retries run beside the other writes. Only a retry that waits for the sink's
-//! whole timeout makes a dead letter.
+//! After a timeout, writes are abandoned at a short deadline. A message that misses it alone while
+//! another passes is *postponed*: its retries run beside the other writes. Only a retry that waits
+//! for the sink's whole timeout makes a dead letter.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -21,16 +20,16 @@ const DEADLINE_MIN: Duration = Duration::from_millis(10);
 const DEADLINE_MARGIN: u32 = 8;
 /// A first retry gets this part of the timeout, so that those of many messages end soon.
 const FIRST_RETRY_PART: u32 = 4;
-/// The patience is this part of the sink's timeout, so a longer timeout suits a slower system.
-const PATIENCE_PART: u32 = 3;
-const PATIENCE_MIN: Duration = Duration::from_secs(5);
+/// Before the first success, deadlines follow only a lone message's timeout of this length. A batch
+/// may just be too large, and a part of a shorter timeout is too little for many working systems.
+const FIRST_TIMEOUT_MIN: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
 pub(super) struct Hangs {
-    patience: Duration,
-    /// How long the last timeout took, or the patience if a write was abandoned for that.
+    /// How long the last timeout took.
     timeout: Duration,
     timed_out_at: Option<Instant>,
+    was_alone: bool,
     /// When the last message was postponed, and how long after the one before it.
     postponed: Option<(Instant, Duration)>,
     /// The moving average of a success's duration.
@@ -50,13 +49,6 @@ pub(super) struct Hangs {
 }
 
 impl Hangs {
-    pub(super) fn new(sink_timeout: Duration) -> Self {
-        Self {
-            patience: PATIENCE_MIN.max(sink_timeout / PATIENCE_PART),
-            ..Self::default()
-        }
-    }
-
     pub(super) fn is_empty(&self) -> bool {
         self.untried.is_empty() && self.tried.is_empty() && !self.is_running()
     }
@@ -66,23 +58,10 @@ impl Hangs {
         !self.running.is_empty()
     }
 
-    pub(super) fn timed_out(&mut self, took: Duration, now: Instant) {
+    pub(super) fn timed_out(&mut self, took: Duration, messages: usize, now: Instant) {
         self.timeout = took;
+        self.was_alone = messages == 1;
         self.timed_out_at = Some(now);
-    }
-
-    pub(super) fn abandoned(&mut self, took: Duration, now: Instant) {
-        if took >= self.patience {
-            self.timed_out(self.patience, now);
-        }
-    }
-
-    /// How long a write without a deadline may hold up later messages. There is no limit if the
-    /// system is slow or may have become so, unless the message has already failed alone and the
-    /// others arrive during its retry.
-    pub(super) fn patience(&self, is_lone_retry: bool) -> Option<Duration> {
-        let is_fast = self.average.unwrap_or_default() * DEADLINE_MARGIN < self.patience;
-        (is_fast && (is_lone_retry || self.doublings == 0)).then_some(self.patience)
     }
 
     pub(super) fn passed(&mut self, took: Duration) {
@@ -103,7 +82,7 @@ impl Hangs {
         let deadline = match self.average {
             Some(average) => (part / missed.saturating_add(1)).max(average * DEADLINE_MARGIN),
             // The very first write may have hung. The doublings then find the system's latency.
-            None if self.timeout >= self.patience => part,
+            None if self.was_alone && self.timeout >= FIRST_TIMEOUT_MIN => part,
             None => return None,
         };
         self.below_timeout(deadline.max(DEADLINE_MIN))

@@ -74,7 +74,7 @@ pub(super) struct Attempt {
     /// `None` if nothing failed. The sink may still have left messages for the next write.
     pub(super) cause: Option<Cause>,
     pub(super) took: Duration,
-    /// The write exceeded its deadline or patience, which is the cause `TimedOut`.
+    /// The write exceeded its deadline, which is the cause `TimedOut`.
     pub(super) is_abandoned: bool,
 }
 
@@ -123,7 +123,6 @@ impl Isolation {
         batch_messages_max: usize,
         pause_range: (Duration, Duration),
         writes: Writes,
-        sink_timeout: Duration,
     ) -> Self {
         Self {
             pause_range,
@@ -131,7 +130,7 @@ impl Isolation {
             writes,
             size: BatchSize::new(batch_messages_max.max(1)),
             aside: Aside::default(),
-            hangs: Hangs::new(sink_timeout),
+            hangs: Hangs::default(),
             results: Results::default(),
             search: None,
             repeats: 0,
@@ -182,11 +181,6 @@ impl Isolation {
             _ if self.aside.contains(position) || rounds.is_last_probe() => hangs.deadline(now, 1),
             _ => hangs.short_deadline(now, rounds.failed_probes()),
         }
-    }
-
-    /// See [`Hangs::patience`].
-    pub(super) fn patience(&self, is_lone_retry: bool) -> Option<Duration> {
-        (self.writes == Writes::Concurrent).then(|| self.hangs.patience(is_lone_retry))?
     }
 
     /// Begins the retry of a postponed message, and returns its deadline.
@@ -296,9 +290,8 @@ impl Isolation {
 
     fn measure(&mut self, attempt: &Attempt, now: Instant) {
         if attempt.has_hung() {
-            self.hangs.timed_out(attempt.took, now);
-        } else if attempt.is_abandoned {
-            self.hangs.abandoned(attempt.took, now);
+            self.hangs
+                .timed_out(attempt.took, attempt.messages.len(), now);
         } else if attempt.has_passed() {
             self.hangs.passed(attempt.took);
         }
@@ -421,7 +414,7 @@ impl Isolation {
             };
             match turn {
                 Turn::AfterSuccess => self.measure(attempt, now),
-                Turn::Postponed if attempt.has_hung() => self.hangs.timed_out(attempt.took, now),
+                Turn::Postponed if attempt.has_hung() => self.hangs.timed_out(attempt.took, 1, now),
                 Turn::Postponed => {}
                 _ => self.retry_at = Some(now + attempt.took * NEW_PER_RETRY),
             }

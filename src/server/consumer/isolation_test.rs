@@ -78,7 +78,6 @@ fn run_with(
         100,
         (Duration::from_millis(500), Duration::from_secs(10)),
         writes,
-        Duration::from_millis(TIMEOUT_MS),
     );
     let start = Instant::now();
     let mut queue = (1..=messages).collect::<BTreeSet<u64>>();
@@ -114,7 +113,6 @@ fn run_with(
                 .filter(|n| !isolation.aside().contains(*n))
                 .take(100)
                 .collect();
-            let is_idle = new.is_empty();
             let (batch, is_retry): (Vec<u64>, _) = match isolation.next(new.first().copied(), now) {
                 Step::Write { messages, through } => (
                     new.into_iter()
@@ -137,14 +135,7 @@ fn run_with(
                     continue;
                 }
             };
-            let deadline = isolation.deadline(batch[0], now).or_else(|| {
-                let patience = isolation.patience(is_retry && is_idle)?;
-                let next = waiting().find(|n| *n != batch[0] && !isolation.aside().contains(*n))?;
-                Some(
-                    patience
-                        + Duration::from_millis((next * interval_ms).saturating_sub(run.now_ms)),
-                )
-            });
+            let deadline = isolation.deadline(batch[0], now);
             let attempt = run.attempt(&batch, system(&batch, &run), deadline);
             run.now_ms += ms(attempt.took);
             let now = at(run.now_ms);
@@ -372,7 +363,7 @@ fn one_hanging_message_in_a_hundred_leaves_the_others_their_rate() {
                 .eq((1..=messages).filter(|n| !hangs(n)))
         );
         assert!(
-            run.last_passed_ms < 125_000,
+            run.last_passed_ms < 120_000 + TIMEOUT_MS,
             "{} ms, one in {interval_ms} ms, {write_ms} ms a write",
             run.last_passed_ms
         );
@@ -381,7 +372,23 @@ fn one_hanging_message_in_a_hundred_leaves_the_others_their_rate() {
 }
 
 #[test]
-fn a_hanging_message_delays_no_other_by_ten_seconds_and_is_dropped_within_two_timeouts() {
+fn a_write_that_ends_within_the_timeout_is_not_repeated() {
+    for (is_slow, interval_ms) in [|n: &u64| *n == 5, |_: &u64| true]
+        .into_iter()
+        .flat_map(|is_slow: fn(&u64) -> bool| [0, 100, 10_000].map(|ms| (is_slow, ms)))
+    {
+        let mut sent = Vec::new();
+        run(20, interval_ms, |batch, _| {
+            sent.extend_from_slice(batch);
+            let is_slow = batch.iter().any(is_slow);
+            (None, if is_slow { TIMEOUT_MS - 1 } else { 2 })
+        });
+        assert_eq!(sent, Vec::from_iter(1..=20), "{interval_ms} ms");
+    }
+}
+
+#[test]
+fn a_hanging_message_delays_the_others_by_about_one_timeout_and_is_dropped_within_three() {
     for (interval_ms, hanging) in [100, 1_000, 7_000, 100_000]
         .into_iter()
         .flat_map(|interval_ms| [1, 2, 20].map(|hanging| (interval_ms, hanging)))
@@ -399,7 +406,7 @@ fn a_hanging_message_delays_no_other_by_ten_seconds_and_is_dropped_within_two_ti
         });
         let waited_ms = dropped_ms - (hanging + 1) * interval_ms;
         assert!(
-            delay_max_ms < 10_000 && waited_ms < 2 * TIMEOUT_MS,
+            delay_max_ms < TIMEOUT_MS + 5_000 && waited_ms < 3 * TIMEOUT_MS,
             "{interval_ms} ms, message {hanging}: {delay_max_ms} ms, {waited_ms} ms"
         );
         assert!(run.passed.len() == 29 && run.passed.is_sorted());
@@ -408,7 +415,7 @@ fn a_hanging_message_delays_no_other_by_ten_seconds_and_is_dropped_within_two_ti
 }
 
 #[test]
-fn a_series_of_hanging_messages_delays_those_of_a_fast_system_by_less_than_ten_seconds() {
+fn a_series_of_hanging_messages_delays_those_of_a_fast_system_by_a_timeout_and_ten_seconds() {
     for (first, write_ms, series) in [(1, 20, 4), (5, 2, 5), (5, 2, 30), (5, 20, 7)] {
         let hangs = |n: &u64| (first..first + series).contains(n);
         let run = run(series + 20, 10, |batch, _| {
@@ -416,7 +423,7 @@ fn a_series_of_hanging_messages_delays_those_of_a_fast_system_by_less_than_ten_s
         });
         assert_eq!(run.dropped, (first..first + series).collect());
         assert!(
-            run.passed.is_sorted() && run.last_passed_ms < 10_000,
+            run.passed.is_sorted() && run.last_passed_ms < TIMEOUT_MS + 10_000,
             "{series}, {write_ms} ms a write: {} ms",
             run.last_passed_ms
         );
@@ -437,14 +444,14 @@ fn an_outage_that_ends_while_the_oldest_message_hangs_keeps_the_order() {
 }
 
 #[test]
-fn each_further_hanging_message_of_a_series_delays_the_others_by_a_second_at_most() {
+fn each_further_hanging_message_of_a_series_delays_the_others_by_two_seconds_at_most() {
     for series in [2, 5, 10, 20] {
         let run = run(series + 2, 0, |batch, _| {
             hangs_if(batch.iter().any(|n| *n <= series), 2)
         });
         assert_eq!(run.dropped, (1..=series).collect());
         assert!(
-            run.last_passed_ms < 9_000 + series * 1_000,
+            run.last_passed_ms < 2 * TIMEOUT_MS + 4_000 + series * 2_000,
             "{series}: {} ms",
             run.last_passed_ms
         );
@@ -455,7 +462,11 @@ fn each_further_hanging_message_of_a_series_delays_the_others_by_a_second_at_mos
 fn hanging_messages_before_the_first_success_do_not_cost_a_timeout_each() {
     let run = run(102, 0, |batch, _| hangs_if(batch[0] <= 100, 2));
     assert_eq!(run.dropped, (1..=100).collect());
-    assert!(run.last_passed_ms < 200_000, "{} ms", run.last_passed_ms);
+    assert!(
+        run.last_passed_ms < 200_000 + 2 * TIMEOUT_MS,
+        "{} ms",
+        run.last_passed_ms
+    );
 }
 
 #[test]
@@ -508,7 +519,7 @@ fn occasional_slow_answers_do_not_make_hanging_messages_cost_the_rate() {
         )
     });
     assert!(
-        run.passed.len() == 19_800 && run.last_passed_ms < 205_000,
+        run.passed.len() == 19_800 && run.last_passed_ms < 200_000 + TIMEOUT_MS,
         "{} ms",
         run.last_passed_ms
     );
@@ -568,21 +579,26 @@ fn a_system_with_few_workers_keeps_its_rate_and_a_message_that_waits_for_one_is_
     }
 }
 
+/// By chance, a good message can hang in each of its attempts, exactly like a bad one.
 #[test]
-fn a_system_that_hangs_at_random_or_for_a_time_causes_no_drop_of_a_good_message() {
+fn a_system_that_hangs_at_random_makes_dead_letters_in_less_than_one_run_of_a_hundred() {
+    let mut dropped = 0;
     for (interval_ms, seed) in [10, 300, 5_000]
         .into_iter()
-        .flat_map(|interval_ms| (0..60).map(move |seed| (interval_ms, seed)))
+        .flat_map(|interval_ms| (0..200).map(move |seed| (interval_ms, seed)))
     {
         let random = run(200, interval_ms, |_, run| {
             hangs_if(is_drawn(run.writes + seed * 10_000, 2 + seed % 9), 2)
         });
-        assert_eq!(
-            (random.passed.len(), random.dropped.len()),
-            (200, 0),
-            "{interval_ms} ms, seed {seed}"
-        );
+        let finished = random.passed.len() + random.dropped.len();
+        assert_eq!(finished, 200, "{interval_ms} ms, seed {seed}");
+        dropped += random.dropped.len();
     }
+    assert!(dropped < 6, "{dropped} in 600 runs");
+}
+
+#[test]
+fn a_system_that_hangs_for_a_time_causes_no_drop_of_a_good_message() {
     for begin_ms in (0..30).map(|step| 20_000 + step * 1_013) {
         let run = run(6_000, 10, |batch, run| {
             let is_down = (begin_ms..begin_ms + 600_000).contains(&run.now_ms);
@@ -651,7 +667,6 @@ fn a_message_that_is_set_aside_after_repeated_writes_has_been_failing_since_the_
         100,
         (Duration::from_millis(500), Duration::from_secs(10)),
         Writes::Concurrent,
-        Duration::from_millis(TIMEOUT_MS),
     );
     let start = Instant::now();
     let attempt = Run::default().attempt(&[1], (Some(Cause::Busy), 2), None);

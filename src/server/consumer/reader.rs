@@ -1,7 +1,6 @@
 //! Collects the next batch of a consumer from the local replica of its queue.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytestring::ByteString;
 
@@ -20,7 +19,6 @@ use crate::signal::DropReason;
 
 /// The most entries that one purge command removes.
 const PURGE_STEP: usize = 1_000;
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(super) struct Reader<'a> {
     node: &'a ServerContext,
@@ -114,21 +112,6 @@ impl<'a> Reader<'a> {
         self.take(self.items.len());
         self.after = 0;
         self.fetched = Fetched::default();
-    }
-
-    /// Resolves once a message is queued behind those that were taken so far.
-    pub(super) fn wait_for_more(&self) -> impl Future<Output = ()> + use<'a> {
-        let has_more = !self.items.is_empty();
-        let cluster = self.cluster;
-        let shard = self.shard;
-        let client = self.client.clone();
-        let after = self.after;
-        async move {
-            let is_empty = |state: &State| state.read_queue(&client, after, 1).found.is_empty();
-            while !has_more && cluster.read(shard, is_empty) != Some(false) {
-                tokio::time::sleep(POLL_INTERVAL).await;
-            }
-        }
     }
 
     pub(super) fn is_queued(&self, position: u64) -> bool {

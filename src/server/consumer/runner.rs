@@ -106,12 +106,7 @@ impl Runner<'_> {
         let mut progress = Progress {
             epoch,
             reader: Reader::new(self.node, self.cluster, self.spec, epoch),
-            isolation: Isolation::new(
-                self.spec.batch_messages_max,
-                self.spec.retry_pause,
-                writes,
-                sink.timeout(),
-            ),
+            isolation: Isolation::new(self.spec.batch_messages_max, self.spec.retry_pause, writes),
             concurrent: Concurrent::default(),
             acknowledging: VecDeque::new(),
         };
@@ -176,6 +171,9 @@ impl Runner<'_> {
         let mut sink = self.unless_stopped(sink.lock()).await?;
         let checked = self.unless_stopped(sink.check()).await?;
         if let Some(Err(failure)) = checked {
+            if sink.is_repaired_by_write() && !self.is_queue_empty() {
+                return Ok(());
+            }
             progress.isolation.outage();
             return Err(Interruption::Failed(failure));
         }
@@ -191,11 +189,13 @@ impl Runner<'_> {
 
     /// A successful check ends a failure only if no message waits, because a write may still fail.
     fn note_check(&self, is_known: bool) {
-        let is_empty =
-            durable::read(self.cluster, &self.spec.name).is_none_or(|queue| queue.messages == 0);
-        if is_empty && (is_known || !self.reporter.is_failing()) {
+        if self.is_queue_empty() && (is_known || !self.reporter.is_failing()) {
             self.reporter.running();
         }
+    }
+
+    fn is_queue_empty(&self) -> bool {
+        durable::read(self.cluster, &self.spec.name).is_none_or(|queue| queue.messages == 0)
     }
 
     /// Writes until it is interrupted.
@@ -337,18 +337,8 @@ impl Runner<'_> {
             return self.acknowledge(progress, steps).await;
         };
         let deadline = progress.isolation.deadline(first, Instant::now());
-        let is_lone_retry = kind == Kind::Retry && progress.reader.items().is_empty();
-        let patience = progress.isolation.patience(is_lone_retry);
-        let more = progress.reader.wait_for_more();
-        let is_alone = batch.len() == 1;
-        let overdue = async {
-            if deadline.is_none() && patience.is_some() && is_alone {
-                more.await;
-            }
-            sleep(deadline.or(patience).unwrap_or(Duration::MAX)).await;
-        };
         let (ended, ()) = tokio::join!(
-            async { writes::write(&mut *sink.lock().await, batch, overdue).await },
+            async { writes::write(&mut *sink.lock().await, batch, deadline).await },
             progress.reader.fill(progress.isolation.aside())
         );
         self.conclude(progress, ended, kind, steps).await

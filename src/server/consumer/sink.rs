@@ -76,10 +76,11 @@ pub trait Sink: Send + 'static {
         None
     }
 
-    /// The longest time of a write. Only a sink with [`Self::concurrent`] needs to give it.
+    /// Whether a write can remove the cause for which the last check has failed. Queued messages
+    /// are then written in spite of it.
     #[doc(hidden)]
-    fn timeout(&self) -> Duration {
-        Duration::ZERO
+    fn is_repaired_by_write(&self) -> bool {
+        false
     }
 
     /// A further sink for replays. Without one, their writes take turns with those of the queue.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, timeout};
 
 use super::sink::{Cause, Failure, Item, Sink, Skipped, Written};
 
@@ -19,22 +19,17 @@ pub(super) struct Ended {
     pub(super) is_abandoned: bool,
 }
 
-/// The write is abandoned when `overdue` resolves.
 pub(super) async fn write(
     sink: &mut impl Sink,
     batch: Vec<Item>,
-    overdue: impl Future<Output = ()>,
+    deadline: Option<Duration>,
 ) -> Ended {
     let began = Instant::now();
-    let written = tokio::select! {
-        biased;
-        written = sink.write(&batch) => Some(written),
-        () = overdue => None,
-    };
+    let written = timeout(deadline.unwrap_or(Duration::MAX), sink.write(&batch)).await;
     let took = began.elapsed();
-    let is_abandoned = written.is_none();
+    let is_abandoned = written.is_err();
     let written = written
-        .unwrap_or_else(|| Written::failed(Failure::new("a write took much longer than usual")));
+        .unwrap_or_else(|_| Written::failed(Failure::new("a write took much longer than usual")));
     let cause = if is_abandoned {
         Some(Cause::TimedOut)
     } else {
@@ -74,9 +69,8 @@ impl Concurrent {
     pub(super) fn begin(&mut self, mut sink: impl Sink, item: Item, deadline: Option<Duration>) {
         let position = item.id.position;
         self.bytes.insert(position, item.message.memory_bytes());
-        let overdue = sleep(deadline.unwrap_or(Duration::MAX));
         self.tasks
-            .spawn(async move { (position, write(&mut sink, vec![item], overdue).await) });
+            .spawn(async move { (position, write(&mut sink, vec![item], deadline).await) });
     }
 
     /// Waits until a write ends. Returns `None` if its task has failed. Cancelling this loses no
