@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::cluster::clock::wall_ms;
+use crate::replica::retained::COPY_UNUSED_MS;
 use crate::replica::{ShardId, State};
 
 use super::node::{SHARDS, SimNode};
@@ -13,9 +14,9 @@ use super::{payload, restore};
 /// Idle replicas must be equal, and hold no commands, at some point within this time. They still
 /// balance leadership and store clock skews.
 const EQUAL_MS_MAX: u64 = 2_000;
-/// Idle nodes must have deleted all payloads within this time. A shard keeps its copy of a retained
-/// one for a minute.
-const FREED_MS_MAX: u64 = 70_000;
+/// Idle nodes must have deleted all payloads within this time. A shard keeps its unused copy of a
+/// retained one for a while.
+const FREED_MS_MAX: u64 = 10_000 + COPY_UNUSED_MS;
 /// Maximum range of log indexes that an idle shard's outbox may span.
 const OUTBOX_REST_MAX: u64 = 20_000;
 /// A node reports its applied index just after it changes its state. So replicas count as different
