@@ -51,7 +51,7 @@ impl ReadBudget {
     }
 
     /// Returns the use before.
-    pub(super) fn add(&self, bytes: usize) -> usize {
+    pub(crate) fn add(&self, bytes: usize) -> usize {
         self.used.fetch_add(bytes, Ordering::Relaxed)
     }
 
@@ -87,7 +87,7 @@ impl ReadBudget {
         self.give_back(bytes);
     }
 
-    pub(super) fn give_back(&self, bytes: usize) {
+    pub(crate) fn give_back(&self, bytes: usize) {
         self.used.fetch_sub(bytes, Ordering::Relaxed);
     }
 }
