@@ -4,7 +4,6 @@
 //! quota is throttled for the rest of the period.
 
 use std::path::{Path, PathBuf};
-use std::sync::LazyLock;
 
 /// Totals since the control group was created.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -21,12 +20,9 @@ impl CpuThrottling {
     /// The totals of the most throttled group, from the process's own upwards. `None` if none has a
     /// CPU limit.
     pub fn current() -> Option<Self> {
-        static FILES: LazyLock<Vec<PathBuf>> = LazyLock::new(|| {
-            let mut files = candidates(&read(Path::new("/proc/self/cgroup")));
-            files.retain(|file| parse(&read(file)).is_some());
-            files
-        });
-        most_throttled(FILES.iter().map(|file| read(file)))
+        // The process can change its group, and a group can get a limit, while it runs.
+        let files = candidates(&read(Path::new("/proc/self/cgroup")));
+        most_throttled(files.iter().map(|file| read(file)))
     }
 }
 
