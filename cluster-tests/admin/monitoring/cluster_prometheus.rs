@@ -164,6 +164,7 @@ async fn prometheus_watches_three_nodes_and_sees_one_fail() {
             .trim_start_matches("node")
             .parse()
             .expect("a node's number");
+        config.declared = vec![("workers", "jobs")];
         let port = metrics[number - 1].port();
         config.more += &format!(
             "<prometheus><port>{port}</port><metric-path>/broker</metric-path></prometheus>"
@@ -229,6 +230,7 @@ async fn prometheus_watches_three_nodes_and_sees_one_fail() {
         "sum(troupemq_queue_messages_bucket{queue=\"session\",le=\"10\"})",
         3.0,
     );
+    prometheus.wait_for("count(troupemq_shared_subscription_backlog_messages)", 3.0);
     // Each node has two classes of links to each of two peers.
     prometheus.wait_for("sum(troupemq_peer_link_up)", 12.0);
     prometheus.wait_for("sum(troupemq_peer_link_encrypted)", 0.0);
