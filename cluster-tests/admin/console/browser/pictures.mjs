@@ -82,7 +82,7 @@ try {
   await Promise.all([sleep(42_000), picture("console-busiest", "busiest", "historian", 640)]);
   nodes[2].child.kill("SIGKILL");
   await sleep(18_000);
-  await picture("console", "overview?seconds=60", "node3 lost", 1000);
+  await picture("console", "overview?seconds=60", "node3 lost", 800);
   await startNode(ports[2], 2, ports);
   await fleet.makeTrouble();
   await picture("console-findings", "findings", "Keep Alive timeout", 700);
