@@ -15,6 +15,7 @@ use crate::cluster::blocking::blocking;
 use crate::cluster::clock::sleep_aligned;
 use crate::edge::{DiskHealth, DiskState};
 use crate::storage::{DiskSpace, Storage};
+use crate::telemetry::cpu_throttling::CpuThrottling;
 
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 /// Interval between reports to peers, unless a small allowance changes.
@@ -49,17 +50,18 @@ impl DiskMonitor {
     }
 
     /// Samples until the future is dropped.
-    pub(crate) async fn run(self: Arc<Self>) {
+    pub(crate) async fn run(self: Arc<Self>, cpu: fn() -> Option<CpuThrottling>) {
         let space = async {
             loop {
                 sleep_aligned(SAMPLE_INTERVAL).await;
                 self.sample().await;
             }
         };
-        let flushes = flush_times::run(&self.node, || {
+        let totals = || {
             let stats = self.storage.stats();
             (stats.flushes, stats.flush_seconds_total)
-        });
+        };
+        let flushes = flush_times::run(&self.node, totals, cpu);
         tokio::join!(space, flushes);
     }
 

@@ -42,6 +42,7 @@ use crate::replica::ShardId;
 use crate::service::{ServiceContext, StartError};
 use crate::storage::{Mode, ShardCount, Storage, StorageError};
 use crate::telemetry::Metrics;
+use crate::telemetry::cpu_throttling::CpuThrottling;
 
 /// The released target of this module's log events.
 const LOG_TARGET: &str = "troupemq::broker";
@@ -395,7 +396,7 @@ async fn start_disk_monitor(
     let disk = DiskMonitor::new(Arc::clone(node), Arc::clone(storage));
     // The first sample precedes the first message. The task ends with the runtime.
     disk.sample().await;
-    drop(runtime.spawn(Arc::clone(&disk).run()));
+    drop(runtime.spawn(Arc::clone(&disk).run(CpuThrottling::current)));
     disk
 }
 

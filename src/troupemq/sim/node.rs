@@ -778,7 +778,8 @@ async fn assemble(
         hooks.leadership(shard, cluster.leads(shard));
     }
     disk.sample().await;
-    tokio::spawn(disk.run());
+    // A run must not depend on the CPU limit of the real machine.
+    tokio::spawn(disk.run(|| None));
     tokio::spawn(cluster_events::run(client, true, None));
     tokio::spawn(troupemq_server::presence::feed_queues(Arc::clone(&node)));
     Ok((local, cluster, node))

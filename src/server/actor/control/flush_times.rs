@@ -40,7 +40,12 @@ impl Report {
 }
 
 /// Runs until it is dropped. `totals` returns the number of the log's flushes and their seconds.
-pub async fn run(node: &Arc<ServerContext>, totals: impl Fn() -> (u64, f64)) {
+/// `cpu` is `CpuThrottling::current`, except in the simulator.
+pub async fn run(
+    node: &Arc<ServerContext>,
+    totals: impl Fn() -> (u64, f64),
+    cpu: fn() -> Option<CpuThrottling>,
+) {
     let receiver = Arc::downgrade(node);
     node.serve_calls(SERVICE, move |from, body| {
         if let (Some(node), Ok(report)) = (receiver.upgrade(), serde_json::from_slice(&body)) {
@@ -63,7 +68,9 @@ pub async fn run(node: &Arc<ServerContext>, totals: impl Fn() -> (u64, f64)) {
                 _ => {}
             }
         }
-        let delays = Some(own_delays(node, &mut throttling, mono_ms));
+        let throttled_percent =
+            cpu().map(|it| throttling.sample(mono_ms, it.periods, it.throttled_periods));
+        let delays = Some(own_delays(node, throttled_percent));
         let report = Report { flushes, delays };
         let body = Bytes::from(serde_json::to_vec(&report).unwrap_or_default());
         report.store(node, node.id());
@@ -75,11 +82,10 @@ pub async fn run(node: &Arc<ServerContext>, totals: impl Fn() -> (u64, f64)) {
     }
 }
 
-fn own_delays(node: &ServerContext, throttling: &mut ThrottlingMeter, mono_ms: u64) -> Delays {
+fn own_delays(node: &ServerContext, throttled_percent: Option<u64>) -> Delays {
     let round_trips = node.cluster().map(Cluster::round_trips).unwrap_or_default();
     Delays {
-        throttled_percent: CpuThrottling::current()
-            .map(|cpu| throttling.sample(mono_ms, cpu.periods, cpu.throttled_periods)),
+        throttled_percent,
         round_trips_us: round_trips
             .into_iter()
             .map(|(peer, time)| (peer, u64::try_from(time.as_micros()).unwrap_or(u64::MAX)))
