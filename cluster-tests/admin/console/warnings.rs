@@ -106,7 +106,7 @@ async fn a_queue_in_its_grace_period_says_when_it_begins_to_drop() {
     let why = printed(api, "client why pump");
     assert!(why.contains(&format!("ends at {second}Z")), "{why}");
     wait::until("both queues need attention", SOON, || {
-        let item = get(api, "management/overview")["attention"][0].take();
+        let item = get(api, "management/overview")["attention"][0].clone();
         let is_listed = item["message"]
             .as_str()?
             .starts_with("2 queues have reached their limits");
@@ -131,7 +131,7 @@ mod cluster {
             },
         );
         wait::until("the status has the round trip", SOON, || {
-            let status = trio.nodes[0].admin(&["cluster", "status"]).stdout;
+            let status = trio.nodes[0].admin(&["status"]).stdout;
             let row = status.lines().find(|line| line.starts_with("node2 "))?;
             row.split_whitespace()
                 .nth(7)?
