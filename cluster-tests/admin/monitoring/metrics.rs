@@ -87,7 +87,10 @@ fn is_series(word: &str) -> bool {
 #[test]
 fn every_series_that_is_watched_is_there_from_the_start() {
     let _permit = acquire(Weight::Node);
-    let node = Node::ready(Config::default());
+    let node = Node::ready(Config {
+        declared: vec![("workers", "jobs")],
+        ..Config::default()
+    });
     let samples = node.metrics();
     let served: BTreeSet<&str> = samples
         .keys()
