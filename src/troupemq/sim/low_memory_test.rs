@@ -1,9 +1,11 @@
 //! The rules for low memory, and the proof that the oracle checks each in both directions.
 
+use crate::cluster::Protocol;
+
 use super::Options;
 use super::memory::Pressure::{self, AboveMark, AtMark, OnNode};
 use super::plan::{Feature, Plan};
-use super::test_kit::{client, pass};
+use super::test_kit::{balance, client, pass};
 use super::world::World;
 
 /// A cluster in which one session has been abandoned for longer than its grace period, and has a
@@ -14,8 +16,9 @@ fn aged(features: &[Feature], strategy: &'static str) -> World {
     plan.queues.messages_max = 200;
     plan.queues.strategy = strategy;
     plan.sleep_ms = 500..=1_000;
-    let mut world = World::with_plan(1, plan, &Options::default());
-    world.start_nodes();
+    // A transfer of leadership would count as a fault, after which the oracle waits again.
+    let world = World::with_plan(1, plan, &Options::default());
+    let mut world = balance(world, Protocol::default());
     world.start_clients(1_000);
     let newcomer = client(&world, "late-abandoned-1");
     world.clients[newcomer].next_connect_ms = u64::MAX;
@@ -33,10 +36,12 @@ fn run(world: &mut World) {
 #[test]
 fn a_cluster_that_is_short_of_memory_refuses_only_growth_and_drops_only_for_abandoned_queues() {
     let mut world = aged(&[Feature::Devices, Feature::Retained], "discard");
+    // Reports of two shortages overlap for a moment. With a short node above the mark, offline queues
+    // could not grow at all, so those two do not follow each other.
     for (pressure, sign) in [
+        (OnNode(1), "signs of a node without memory"),
         (AtMark, "retained messages refused for memory"),
         (AboveMark, "messages dropped for abandoned queues"),
-        (OnNode(1), "signs of a node without memory"),
     ] {
         let signs = [sign, "sessions refused for memory", "messages acknowledged"];
         let before = signs.map(|what| world.oracle.coverage.count(what));

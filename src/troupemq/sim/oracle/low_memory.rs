@@ -209,9 +209,7 @@ impl Oracle {
     /// Checks that an abandoned session's queue does not grow without room.
     pub(super) fn check_abandoned(&mut self, name: &str, view: QueueView, now_ms: u64) {
         let after_ms = self.abandoned_after_ms();
-        let Some(queue) = self.low_memory.queues.get_mut(name) else {
-            return;
-        };
+        let queue = self.low_memory.queues.entry(name.to_owned()).or_default();
         if view.is_connected {
             queue.connected_ms = now_ms;
         }
