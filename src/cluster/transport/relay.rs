@@ -39,7 +39,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Once the peer answers through a relay, a working link answers a ping within this time.
 const CONFIRM_CONSENSUS: Duration = Duration::from_millis(300);
 const CONFIRM_MESSAGES: Duration = Duration::from_millis(600);
-/// Delay between attempts to replace a silent connection.
+/// Delay after a relay that was not needed, and between direct attempts while a relay is silent.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// Delay between attempts to switch back to a direct connection.
 const BACK: Duration = Duration::from_secs(3);
@@ -182,6 +182,8 @@ async fn replace_when_silent(transport: &Transport, peer: &Peer, class: Class) -
         if !is_silent(transport, peer, class) {
             continue;
         }
+        // A failed search is repeated at the next poll. A relay refuses while its own link is
+        // switching back to the direct route, and a longer pause would end a serving lease.
         if let Some(connection) = find(transport, peer, class).await {
             // The peer is running, so a link that is merely slow will respond in this time.
             tokio::time::sleep(if class == Class::Consensus {
@@ -194,8 +196,8 @@ async fn replace_when_silent(transport: &Transport, peer: &Peer, class: Class) -
                 tracing::info!(peer = peer.name, ?class, "switched to a relay");
                 return connection;
             }
+            tokio::time::sleep(RETRY_INTERVAL).await;
         }
-        tokio::time::sleep(RETRY_INTERVAL).await;
     }
 }
 
