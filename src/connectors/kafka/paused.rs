@@ -1,10 +1,11 @@
 //! Pauses a consumer's partitions while the broker takes no messages, so that it can keep polling.
 //!
 //! A consumer that does not poll gets no statistics, and leaves its group after
-//! `max.poll.interval.ms`. The library learns the end of a partition only by fetching, so the lag of
-//! a paused one needs a query.
+//! `max.poll.interval.ms`. The library learns where a partition begins and ends only by fetching,
+//! so the lag of a paused one needs a query.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -12,9 +13,9 @@ use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerContext};
 use rdkafka::error::KafkaResult;
 use rdkafka::{Offset, TopicPartitionList, statistics};
 
-/// The paused partitions by topic and number, each with its end once that is known.
+/// The paused partitions by topic and number, each with its offsets once those are known.
 #[derive(Default)]
-pub(super) struct Paused(Mutex<BTreeMap<(String, i32), Option<i64>>>);
+pub(super) struct Paused(Mutex<BTreeMap<(String, i32), Option<Range<i64>>>>);
 
 impl Paused {
     /// Pauses all assigned partitions. Call it before each poll, because a poll can assign more.
@@ -39,40 +40,43 @@ impl Paused {
         consumer.resume(&partitions)
     }
 
-    /// Asks Kafka for the ends of the paused partitions. Blocks.
-    pub fn query_ends<C: ConsumerContext>(
+    /// Asks Kafka where the paused partitions begin and end. Blocks.
+    pub fn query_offsets<C: ConsumerContext>(
         &self,
         consumer: &BaseConsumer<C>,
         timeout: Duration,
     ) -> KafkaResult<()> {
-        let Some(mut partitions) = self.list() else {
+        let Some(partitions) = self.list() else {
             return Ok(());
         };
-        partitions.set_all_offsets(Offset::End)?;
-        for element in consumer.offsets_for_times(partitions, timeout)?.elements() {
-            let partition = (element.topic().to_owned(), element.partition());
-            if let Offset::Offset(offset) = element.offset()
-                && let Some(end) = self.0.lock().get_mut(&partition)
+        let query = |offset: Offset| -> KafkaResult<TopicPartitionList> {
+            let mut asked = partitions.clone();
+            asked.set_all_offsets(offset)?;
+            consumer.offsets_for_times(asked, timeout)
+        };
+        let starts = query(Offset::Beginning)?.to_topic_map();
+        let ends = query(Offset::End)?.to_topic_map();
+        for (partition, offsets) in self.0.lock().iter_mut() {
+            if let Some(Offset::Offset(start)) = starts.get(partition)
+                && let Some(Offset::Offset(end)) = ends.get(partition)
             {
-                *end = Some(offset);
+                *offsets = Some(*start..*end);
             }
         }
         Ok(())
     }
 
-    /// The unpublished records of a partition, if it is paused and its end is known.
+    /// The unpublished records of a partition, if it is paused and its offsets are known.
     pub fn lag(&self, topic: &str, partition: &statistics::Partition) -> Option<u64> {
-        let end = (*self
-            .0
-            .lock()
-            .get(&(topic.to_owned(), partition.partition))?)?;
-        let offsets = [
-            partition.stored_offset,
-            partition.committed_offset,
-            partition.lo_offset,
-        ];
-        let next = offsets.into_iter().find(|offset| *offset >= 0)?;
-        u64::try_from(end - next).ok()
+        let key = (topic.to_owned(), partition.partition);
+        let offsets = self.0.lock().get(&key)?.clone()?;
+        // The library's offsets are negative while they are unknown.
+        let next = if partition.stored_offset >= 0 {
+            partition.stored_offset
+        } else {
+            partition.committed_offset
+        };
+        u64::try_from(offsets.end - next.max(offsets.start)).ok()
     }
 
     fn list(&self) -> Option<TopicPartitionList> {

@@ -190,7 +190,7 @@ impl Source {
             let mut subscription = Subscription::default();
             context.health.monitor(&stopped, |timeout| {
                 // After a failure, the lag keeps its last value.
-                _ = context.paused.query_ends(&probed, PROBE_TIMEOUT);
+                _ = context.paused.query_offsets(&probed, PROBE_TIMEOUT);
                 subscription.refresh(&probed, &mapping, &context.starts, &context.health, timeout)
             });
         };
