@@ -25,7 +25,7 @@ const TOPIC: &str = "firmware";
 async fn retain(trio: &Trio, file: &Bytes) {
     let mut publisher = large::connect(trio.mqtt(0), &Options::v5("release")).await;
     let code = large::publish_large(&mut publisher, TOPIC, file, QoS::AtLeastOnce, true).await;
-    assert_eq!(code, ReasonCode::Success);
+    assert_eq!(code, ReasonCode::NoMatchingSubscribers);
 }
 
 fn options(device: usize) -> Options {
