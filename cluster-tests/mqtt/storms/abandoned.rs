@@ -59,7 +59,8 @@ async fn wait_closed(wire: &mut dyn Wire) {
 async fn a_paused_node_serves_only_the_closed_connections_that_have_published() {
     let _permit = acquire(Weight::Node);
     let pki = Pki::new();
-    let service = Server::start(|_| (204, String::new())).await;
+    let allow = r#"{"result": "allow", "is_superuser": true}"#;
+    let service = Server::start(move |_| (200, allow.to_owned())).await;
     let mut config = config(&pki, "NONE", 3 * SOON);
     config.more += &format!(
         "<security><authentication><http><url>{}</url></http></authentication></security>",

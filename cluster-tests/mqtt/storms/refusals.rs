@@ -83,7 +83,6 @@ async fn each_refusal_is_counted_and_logged_once() {
             Options::v5("c").authentication("none", ""),
         ),
         ("connect-rate", limited, login("c")),
-        ("tls-handshake", address(&node, KINDS[1]), login("c")),
     ];
     let mut expected = Vec::new();
     for (cause, address, options) in cases {
@@ -91,6 +90,11 @@ async fn each_refusal_is_counted_and_logged_once() {
         expected.push(cause);
         assert_counted(&node, &expected);
     }
+    let without_tls = Client::raw(address(&node, KINDS[1]), login("c").version()).await;
+    let mut without_tls = without_tls.expect("a socket");
+    without_tls.send(&login("c").packet()).await.expect("sent");
+    expected.push("tls-handshake");
+    assert_counted(&node, &expected);
     while let Ok(client) = Client::try_connect(plain, &login(&connected.len().to_string())).await {
         connected.push(client);
     }
