@@ -320,6 +320,8 @@ mod tests {
     use super::*;
     use crate::protocol::version::VERSION_MAX;
 
+    const OLD: u16 = VERSION_MIN;
+    const NEW: u16 = VERSION_MIN + 1;
     const ALL: Versions = Versions {
         min: VERSION_MIN,
         max: VERSION_MAX,
@@ -431,13 +433,11 @@ mod tests {
         assert_eq!(ALL.common(&hello(1, VERSION_MIN - 1)), None);
         assert_eq!(ALL.common(&hello(0, 0)), None);
         // The newest common version wins, in either role, but never one below the cluster version.
-        let older = Versions { min: 9, max: 9 };
-        let newer = Versions { min: 9, max: 12 };
-        assert_eq!(
-            (older.common(&hello(9, 12)), newer.common(&hello(9, 9))),
-            (Some(9), Some(9))
-        );
-        assert_eq!(Versions { min: 10, max: 12 }.common(&hello(9, 9)), None);
+        let of = |min, max| Versions { min, max };
+        let (older, newer) = (of(OLD, OLD), of(OLD, NEW + 1));
+        assert_eq!(older.common(&hello(OLD, NEW + 1)), Some(OLD));
+        assert_eq!(newer.common(&hello(OLD, OLD)), Some(OLD));
+        assert_eq!(of(NEW, NEW + 1).common(&hello(OLD, OLD)), None);
     }
 
     const ON_OLD_DATA: Versions = Versions {
@@ -484,10 +484,10 @@ mod tests {
     #[tokio::test]
     async fn both_sides_learn_the_common_version_or_that_there_is_none() {
         for (dialer, acceptor, common) in [
-            ((9, 10), (9, 9), Some(9)),
-            ((9, 9), (9, 10), Some(9)),
-            ((2, 12), (10, 11), Some(11)),
-            ((9, 9), (10, 10), None),
+            ((OLD, NEW), (OLD, OLD), Some(OLD)),
+            ((OLD, OLD), (OLD, NEW), Some(OLD)),
+            ((2, NEW + 2), (NEW, NEW + 1), Some(NEW + 1)),
+            ((OLD, OLD), (NEW, NEW), None),
         ] {
             let of = |(min, max)| Versions { min, max };
             let (mut a, mut b) = tokio::io::duplex(16 * 1024);
@@ -501,8 +501,8 @@ mod tests {
                 assert!(matches!(
                     dialed,
                     Err(HandshakeError::RefusedByPeer(Refusal::Version {
-                        ours_min: 10,
-                        theirs_max: 9,
+                        ours_min: NEW,
+                        theirs_max: OLD,
                         ..
                     }))
                 ));

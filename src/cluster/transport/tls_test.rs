@@ -5,6 +5,7 @@ use tokio::net::{TcpListener, TcpStream};
 
 use super::*;
 use crate::config::tls::fixture::{Ca, Identity, node_settings, put};
+use crate::protocol::version::VERSION_MIN;
 use crate::transport::frame::Class;
 use crate::transport::handshake::Introduction;
 use crate::transport::{Transport, link, server};
@@ -146,11 +147,11 @@ async fn a_node_learns_the_cluster_version_only_from_a_peer_that_it_admits() {
         Duration::from_secs(60),
         None,
     );
-    stranger.set_versions(9, 9);
+    stranger.set_versions(VERSION_MIN, VERSION_MIN);
     assert!(meet(&stranger, &empty).await.1.is_err());
     assert_eq!(empty.peers_cluster_version(), 0);
     for (known, expected) in [(6, 6), (7, 7), (2, 7)] {
-        member.set_versions(known, 9);
+        member.set_versions(known, VERSION_MIN);
         assert!(meet(&member, &empty).await.1.is_ok());
         assert_eq!(empty.peers_cluster_version(), expected);
     }
