@@ -306,7 +306,7 @@ impl State {
 
     /// When a queue that takes messages beyond its limit will stop doing so, unless its subscriber
     /// catches up. The time is by the local wall clock, and on an idle shard it can be in the past.
-    /// `None` if the queue is below its limit, or is full already.
+    /// `None` if the queue is below its limit, or may drop messages already.
     #[doc(hidden)]
     pub fn grace_end_ms(&self, owner: &QueueOwner) -> Option<u64> {
         let (queue, head) = self.queue_and_head(owner)?;
@@ -316,11 +316,12 @@ impl State {
             return None;
         }
         let clock = self.grace_clock();
-        // A subscriber that is catching up keeps its period for as long as it acknowledges.
-        let began_ms = excess
-            .period
-            .filter(|period| len >= period.peak || !clock.has_passed(period.began_ms))
-            .map_or(self.activity(owner, &excess).0, |period| period.began_ms);
+        let (active_ms, _) = self.activity(owner, &excess);
+        let began_ms = excess.period.map_or(active_ms, |period| period.began_ms);
+        // After the period, a queue may keep its backlog, but it drops as soon as that must grow.
+        if clock.has_passed(began_ms) {
+            return None;
+        }
         let left_ms = (began_ms.saturating_add(clock.grace_ms)).saturating_sub(clock.now_ms);
         Some(self.last_at_local_ms().saturating_add(left_ms))
     }
