@@ -49,12 +49,9 @@ async fn a_node_names_the_peer_that_its_volume_limits() {
     ));
     let table = observer.admin(&["status"]).stdout;
     assert!(table.contains(WARNING), "{table}");
-    assert!(
-        table
-            .lines()
-            .any(|line| line.starts_with("node3 ") && line.ends_with("ms")),
-        "{table}"
-    );
+    let row = table.lines().find(|line| line.starts_with("node3 "));
+    let flush_ms = row.and_then(|row| row.split_whitespace().nth(6)?.strip_suffix("ms"));
+    assert!(flush_ms.is_some(), "{table}");
     assert!(
         trio.nodes[2]
             .stderr()

@@ -300,7 +300,7 @@ fn a_saved_run_names_its_servers_and_what_was_done_to_them() {
 }
 
 #[test]
-fn the_chart_has_a_line_per_server_and_ends_before_the_cleanup() {
+fn the_chart_stacks_the_servers_and_ends_before_the_cleanup() {
     let details = Details {
         connected_by_server: vec![vec![5, 0, 0], vec![5, 10, 0]],
         cleanup_ms: Some(2500.0),
@@ -310,8 +310,8 @@ fn the_chart_has_a_line_per_server_and_ends_before_the_cleanup() {
         &html_report(&[RunResult::new(&outcome(), &details, UNIX_EPOCH)]),
         &[
             ">b:1883</text>",
-            r#"d="M66 121H261L261 206H456""#,
-            r#"d="M66 121H261L261 36H456""#,
+            r#"d="M66 121H261L261 206H456V206H66z""#,
+            r#"d="M66 36H261L261 36H456V206H66z""#,
         ],
     );
 }
