@@ -59,19 +59,13 @@ pub(super) async fn fill(node: &Node, publisher: &mut Client, bytes: usize) -> u
 }
 
 /// Takes the node's memory until a sixteenth is free, as another process would.
-pub(super) fn occupy_reserve(node: &Node) -> Vec<std::fs::File> {
+pub(super) fn occupy_reserve(node: &Node) -> std::fs::File {
     let bytes = |name: &str| node.metric(&format!("troupemq_memory_{name}_bytes")) as u64;
-    let end = bytes("limit") / 16 * 15;
-    let mut ballast = Vec::new();
-    while bytes("used") < end {
-        let used = bytes("used");
-        // In steps, because the kernel meanwhile takes the program's pages from the group.
-        let step = (end.saturating_sub(used) / 4 * 3).max(2 * MIB);
-        ballast.push(node.memory_limit().occupy(step));
-        wait::until("the node measures the ballast", SOON, || {
-            (bytes("used") > used + step / 4).then_some(())
-        });
-    }
+    let (limit, group) = (bytes("limit"), node.memory_limit());
+    let ballast = group.occupy(limit / 16 * 15 - group.anonymous_bytes());
+    wait::until("the node measures the ballast", SOON, || {
+        (bytes("used") > limit / 64 * 59).then_some(())
+    });
     ballast
 }
 
