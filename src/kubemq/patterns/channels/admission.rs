@@ -109,9 +109,9 @@ impl Channels {
         if bytes > max {
             return Err(ChannelError::MessageTooLarge { bytes, max });
         }
+        let (storing, charge) = self.admit_bytes(bytes + OVERHEAD_BYTES)?;
         let (shard, channels_max, new_channel) = self.admit_channel(key)?;
         let shard = via.unwrap_or(shard);
-        let (storing, charge) = self.admit_bytes(bytes + OVERHEAD_BYTES)?;
         let submitted = self.submit(shard, command(Arc::new(content), channels_max), sequence);
         Ok(async move {
             let ChannelOutcome::Stored { sequence, at_ms } = submitted.await? else {

@@ -81,8 +81,10 @@ impl DiskBudget {
     pub fn sample(&self, own: (NodeId, Allowance), live_peers: &[NodeId], mono_ms: u64) {
         self.is_absent
             .store(own.1 == Allowance::UNLIMITED, Ordering::Relaxed);
-        // Like `transient_bytes`, these are a quarter of the real bytes.
-        let half_reserve = self.reserved_bytes.load(Ordering::Relaxed) / 2;
+        // Like `transient_bytes`, these are a quarter of the real bytes. A reserve above the largest
+        // default protects no more.
+        let reserved_bytes = self.reserved_bytes.load(Ordering::Relaxed);
+        let half_reserve = reserved_bytes.min(HEADROOM_BYTES_MAX / 4) / 2;
         self.budget.sample(own, live_peers, mono_ms, |all| {
             // All nodes store the same data, so the one with the least space decides.
             [u64::MAX, 0, half_reserve].map(|kept_bytes| {
