@@ -13,7 +13,6 @@ use crate::telemetry::RateLimited;
 use crate::telemetry::native_metrics::LoginFailure;
 
 use super::Client;
-use super::connect::Who;
 
 /// A flood of denials must not rotate all other lines out of `event.log`.
 static DENIAL_LINES: RateLimited = RateLimited::with_burst(Duration::from_millis(10), 10_000);
@@ -173,7 +172,7 @@ impl Client {
                 DecodeError::UnsupportedProtocolVersion { .. } => RefusalCause::ProtocolVersion,
                 _ => before_login(kind),
             };
-            self.record_refusal(Who::client(&client_id), Refused::new(cause, &rule));
+            self.record_refusal_of(&client_id, Refused::new(cause, &rule));
         }
     }
 

@@ -78,6 +78,15 @@ impl Client {
         self.local.node().refusals().record(attempt, refused);
     }
 
+    /// Like `record_refusal`, for a CONNECT of which only the client id is known.
+    pub(in crate::actor::client) fn record_refusal_of(
+        &self,
+        client_id: &str,
+        refused: Refused<'_>,
+    ) {
+        self.record_refusal(Who::client(client_id), refused);
+    }
+
     /// Like `record_refusal`, under the names that the connection has so far.
     pub(in crate::actor::client) fn record_own_refusal(&self, refused: Refused<'_>) {
         let key = self.subject_key();
