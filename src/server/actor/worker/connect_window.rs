@@ -6,6 +6,9 @@
 //!
 //! A connect counts only from its login until its outcome, so a client that is slow or has no login
 //! takes no part of the window.
+//!
+//! The window also applies to a storm in which clients give up. The logs are first in, first out, so
+//! each connect would otherwise be committed just after its client has left.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -31,12 +34,14 @@ const STORM_GAP: Duration = Duration::from_secs(1);
 /// The window of one arbiter.
 #[derive(Default)]
 pub(crate) struct ConnectWindow {
-    /// `None` while the cluster stores no messages.
+    /// `None` while the window does not apply.
     size: Cell<Option<usize>>,
     pending: Cell<usize>,
     /// The shortest time that a connect of this storm took.
     fastest: Cell<Option<Duration>>,
     last_connect: Cell<Option<Instant>>,
+    /// When a client gave up, or the last connect of that storm began.
+    last_impatient: Cell<Option<Instant>>,
     changed: Notify,
 }
 
@@ -49,9 +54,11 @@ pub(crate) struct PendingConnect {
 
 impl ConnectWindow {
     /// Counts a connect, even if the window is full. Returns `None` if there are no messages to
-    /// protect.
+    /// protect, and no client of this storm has given up.
     pub(crate) fn begin(self: &Rc<Self>, has_messages: bool) -> Option<PendingConnect> {
-        if !has_messages {
+        if is_recent(self.last_impatient.get()) {
+            self.note_abandoned();
+        } else if !has_messages {
             self.size.set(None);
             return None;
         }
@@ -68,6 +75,11 @@ impl ConnectWindow {
             began,
             is_committed: false,
         })
+    }
+
+    /// Makes the window apply until the storm ends.
+    pub(crate) fn note_abandoned(&self) {
+        self.last_impatient.set(Some(Instant::now()));
     }
 
     /// The number of connects that may begin now.

@@ -79,3 +79,18 @@ async fn single_or_refused_connects_do_not_grow_the_window() {
     assert!(window.begin(false).is_none());
     assert_eq!(window.room(), usize::MAX);
 }
+
+#[actix_rt::test]
+async fn a_client_that_gives_up_turns_the_window_on_until_the_storm_ends() {
+    tokio::time::pause();
+    let window = Rc::<ConnectWindow>::default();
+    window.note_abandoned();
+    for _ in 0..5 {
+        tokio::time::sleep(STORM_GAP / 2).await;
+        assert!(window.begin(false).is_some());
+        assert_eq!(window.room(), SIZE_MIN);
+    }
+    tokio::time::sleep(2 * STORM_GAP).await;
+    assert!(window.begin(false).is_none());
+    assert_eq!(window.room(), usize::MAX);
+}

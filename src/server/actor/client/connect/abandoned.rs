@@ -47,6 +47,7 @@ impl Client {
 
     #[cold]
     fn abandon(&mut self, ctx: &mut Context<Self>) {
+        self.local.connect_window.note_abandoned();
         // This takes a login out of its queue, and withdraws or undoes a registration.
         self.deferred.clear();
         self.connecting.login = None;

@@ -63,7 +63,7 @@ impl Client {
         let node = self.local.node();
         let has_messages = node.cluster().is_some_and(Cluster::has_recent_message);
         // The wait for a flush says nothing about the logs, and must not keep other clients out.
-        let pending = if has_messages && takeover::needs_flush(node, identity.client()) {
+        let pending = if takeover::needs_flush(node, identity.client()) {
             None
         } else {
             self.local.connect_window.begin(has_messages)
