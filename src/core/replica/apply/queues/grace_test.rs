@@ -160,7 +160,8 @@ fn a_queue_takes_messages_until_the_announced_end_of_its_period() {
             assert!(second(&mut bench, &owner, 2, finished));
         }
         bench.pass(1_000);
-        assert!(!second(&mut bench, &owner, 2, finished));
+        // An acknowledgement after a second more would be a return, which begins a new period.
+        assert!(!second(&mut bench, &owner, 2, 0));
         assert_eq!(bench.state.grace_end_ms(&owner), None, "full");
     }
 }
