@@ -13,9 +13,12 @@ use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerContext};
 use rdkafka::error::KafkaResult;
 use rdkafka::{Offset, TopicPartitionList, statistics};
 
-/// The paused partitions by topic and number, each with its offsets once those are known.
+/// A topic, and the number of one of its partitions.
+type Partition = (String, i32);
+
+/// The paused partitions, each with its offsets once those are known.
 #[derive(Default)]
-pub(super) struct Paused(Mutex<BTreeMap<(String, i32), Option<Range<i64>>>>);
+pub(super) struct Paused(Mutex<BTreeMap<Partition, Option<Range<i64>>>>);
 
 impl Paused {
     /// Pauses all assigned partitions. Call it before each poll, because a poll can assign more.
