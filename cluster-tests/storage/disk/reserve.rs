@@ -289,7 +289,9 @@ async fn deep_in_the_reserve_new_sessions_are_refused_and_a_retained_file_waits(
     assert!(!codes.iter().any(|code| code.is_error()));
 
     volume.fill_except(3 * MIB);
-    wait_for_code(node.mqtt(), "probe", ReasonCode::QuotaExceeded).await;
+    wait::until("the node has a sample of the filled volume", SOON, || {
+        (node.metric("troupemq_disk_free_bytes") < 4e6).then_some(())
+    });
     let refused = Client::try_connect(node.mqtt(), &consumer("new")).await;
     let Err(ConnectError::Refused(refusal)) = refused else {
         panic!("a new session is admitted");
