@@ -1,5 +1,5 @@
 //! The rule for a dead letter: while later messages pass, a message has timed out, or has failed
-//! alone nine times.
+//! alone nine times. While good messages time out too, a timeout is a failure like any other.
 
 use super::sink::Cause;
 
@@ -24,6 +24,8 @@ pub(super) struct Results {
     /// Up to these numbers of successes, a recovery is recent and the system is flapping.
     recovering_until: u64,
     flapping_until: u64,
+    /// Up to this number, good messages are known to time out too.
+    random_timeouts_until: u64,
 }
 
 /// The failures of one message while others passed.
@@ -35,6 +37,13 @@ pub(super) struct Attempts {
     at_last: Successes,
     /// The number of successes at the first of its consecutive timeouts.
     at_timeout: Option<u64>,
+}
+
+impl Attempts {
+    /// Whether the last failure was a timeout.
+    pub(super) fn has_timed_out(&self) -> bool {
+        self.at_timeout.is_some()
+    }
 }
 
 impl Results {
@@ -51,6 +60,11 @@ impl Results {
         if self.successes.all < std::mem::replace(&mut self.recovering_until, until) {
             self.flapping_until = until;
         }
+    }
+
+    /// Messages have passed that had timed out before.
+    pub(super) fn passed_after_timeout(&mut self) {
+        self.random_timeouts_until = self.successes.all + u64::from(FLAPPING_WRITES);
     }
 
     pub(super) fn has_passed_since(&self, attempts: &Attempts) -> bool {
@@ -85,6 +99,9 @@ impl Results {
     pub(super) fn is_dead_letter(&self, attempts: &Attempts, cause: Cause, is_own: bool) -> bool {
         match cause {
             _ if self.is_flapping() => attempts.count >= FLAPPING_WRITES,
+            Cause::TimedOut if self.successes.all < self.random_timeouts_until => {
+                attempts.count >= ATTEMPTS
+            }
             Cause::TimedOut | Cause::Likely if is_own => true,
             Cause::TimedOut => {
                 let follows_success = |at| at < self.successes.all;

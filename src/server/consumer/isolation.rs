@@ -318,6 +318,9 @@ impl Isolation {
                 self.search = Some(search);
             } else if search.cause != Cause::Outage {
                 self.size.found_none();
+                if self.writes == Writes::Concurrent && search.cause == Cause::TimedOut {
+                    self.results.passed_after_timeout();
+                }
                 if search.cause.may_be_the_message() && !search.is_only_late {
                     self.recovery();
                 }
@@ -456,6 +459,9 @@ impl Isolation {
         // This retry ran beside the other writes, and may have begun before an outage.
         if turn == Turn::Postponed && !self.results.is_up {
             return Decision::Continue;
+        }
+        if self.writes == Writes::Concurrent && entry.attempts.has_timed_out() {
+            self.results.passed_after_timeout();
         }
         // A message that has only missed deadlines may just be slow.
         if turn != Turn::Postponed || entry.attempts.count > 0 {

@@ -579,10 +579,8 @@ fn a_system_with_few_workers_keeps_its_rate_and_a_message_that_waits_for_one_is_
     }
 }
 
-/// By chance, a good message can hang in each of its attempts, exactly like a bad one.
 #[test]
-fn a_system_that_hangs_at_random_makes_dead_letters_in_less_than_one_run_of_a_hundred() {
-    let mut dropped = 0;
+fn a_system_that_hangs_at_random_or_for_a_time_causes_no_drop_of_a_good_message() {
     for (interval_ms, seed) in [10, 300, 5_000]
         .into_iter()
         .flat_map(|interval_ms| (0..200).map(move |seed| (interval_ms, seed)))
@@ -590,15 +588,12 @@ fn a_system_that_hangs_at_random_makes_dead_letters_in_less_than_one_run_of_a_hu
         let random = run(200, interval_ms, |_, run| {
             hangs_if(is_drawn(run.writes + seed * 10_000, 2 + seed % 9), 2)
         });
-        let finished = random.passed.len() + random.dropped.len();
-        assert_eq!(finished, 200, "{interval_ms} ms, seed {seed}");
-        dropped += random.dropped.len();
+        assert_eq!(
+            (random.passed.len(), random.dropped.len()),
+            (200, 0),
+            "{interval_ms} ms, seed {seed}"
+        );
     }
-    assert!(dropped < 6, "{dropped} in 600 runs");
-}
-
-#[test]
-fn a_system_that_hangs_for_a_time_causes_no_drop_of_a_good_message() {
     for begin_ms in (0..30).map(|step| 20_000 + step * 1_013) {
         let run = run(6_000, 10, |batch, run| {
             let is_down = (begin_ms..begin_ms + 600_000).contains(&run.now_ms);
