@@ -19,6 +19,7 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 use crate::actor::memory::buffers::scale::{
     BufferScale, BusySockets, SEND_BUFFER_BYTES, SOCKET_BYTES_MIN,
 };
+use crate::actor::memory::buffers::socket_excess::Exemption;
 use crate::telemetry::RateLimited;
 
 /// Linux checks `TCP_NOTSENT_LOWAT` only when it begins a segment, which holds up to this much. A
@@ -48,6 +49,7 @@ pub(super) struct SocketLimit {
     segment_bytes: u16,
     /// Set while the socket takes no bytes.
     stall: Option<Box<Stall>>,
+    exemption: Exemption,
 }
 
 /// One direction of a socket.
@@ -100,6 +102,7 @@ impl SocketLimit {
             received: Traffic::default(),
             segment_bytes: 0,
             stall: None,
+            exemption: Exemption::default(),
         }
     }
 
@@ -212,7 +215,7 @@ impl SocketLimit {
             .ok()
             .filter(|bytes| *bytes > SOCKET_BYTES_MIN as u64)
             .unwrap_or(0);
-        if !excess.free(unread_bytes, self.unsent_bytes(stream)) {
+        if !excess.free(&self.exemption, unread_bytes, self.unsent_bytes(stream)) {
             return false;
         }
         crate::warn_limited!(
@@ -270,12 +273,11 @@ fn has_unsent(_: &TcpStream) -> bool {
     false
 }
 
-/// After a normal close, the kernel would keep the unsent bytes. The shutdown makes later writes
-/// fail too.
+/// Resets the connection and frees both buffers at once. Later reads and writes fail.
+///
+/// A close would come too late: the `ClosePacer` delays it, and the receive buffer fills meanwhile.
 fn reset(stream: &TcpStream) {
-    let socket = SockRef::from(stream);
-    _ = socket.set_linger(Some(Duration::ZERO));
-    _ = socket.shutdown(std::net::Shutdown::Write);
+    _ = rustix::net::connect_unspec(stream);
 }
 
 /// Writes up to `max_bytes` as the end of a segment.
@@ -328,6 +330,11 @@ mod tests {
         (stream, client)
     }
 
+    fn take_exempt_bytes(buffers: &BufferScale) {
+        let other_socket = Exemption::default();
+        assert!(!buffers.socket_excess.free(&other_socket, 1 << 20, 1 << 20));
+    }
+
     #[tokio::test]
     async fn every_byte_arrives_in_both_directions_with_the_least_allowance() {
         let (mut stream, mut client) = pair(0).await;
@@ -346,14 +353,13 @@ mod tests {
     async fn a_socket_with_unsent_bytes_is_reset_only_while_all_sockets_hold_too_much() {
         let (mut stream, mut client) = pair(-1).await;
         let buffers = Arc::clone(&stream.limit.as_ref().unwrap().buffers);
-        // Other sockets take the exempt bytes.
         let exceed = || {
             // The second sample has no growth.
             buffers.sample_sockets(1 << 30);
             buffers.sample_sockets(1 << 30);
-            assert!(!buffers.socket_excess.free(1 << 20, 1 << 20));
         };
         exceed();
+        take_exempt_bytes(&buffers);
         stream.write_all(&[0; 4096]).await.unwrap();
         client.read_exact(&mut [0; 4096]).await.unwrap();
         assert!(!stream.reset_for_memory(), "it has sent everything");
@@ -372,6 +378,25 @@ mod tests {
         assert!(!stream.reset_for_memory());
         exceed();
         assert!(stream.reset_for_memory() && !buffers.socket_excess.exists());
+    }
+
+    #[tokio::test]
+    async fn a_reset_frees_the_unread_bytes_before_the_socket_is_closed() {
+        let (mut stream, mut client) = pair(-1).await;
+        let buffers = Arc::clone(&stream.limit.as_ref().unwrap().buffers);
+        let mut bytes = [0; 4 * SOCKET_BYTES_MIN];
+        client.write_all(&bytes).await.unwrap();
+        while stream.tcp().peek(&mut bytes).await.unwrap() < bytes.len() {}
+        buffers.sample_sockets(1 << 30);
+        take_exempt_bytes(&buffers);
+
+        assert!(stream.reset_for_memory());
+
+        assert_eq!(rustix::io::ioctl_fionread(stream.tcp()), Ok(0));
+        let error = client.read(&mut bytes).await.unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::ConnectionReset);
+        assert!(stream.read(&mut bytes).await.is_err());
+        assert!(stream.write(&bytes).await.is_err());
     }
 
     #[tokio::test]

@@ -15,6 +15,6 @@ pub(crate) mod payloads;
 pub mod read_budget;
 pub mod scale;
 mod share;
-mod socket_excess;
+pub(crate) mod socket_excess;
 
 pub use share::Share;

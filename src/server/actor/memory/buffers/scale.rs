@@ -96,7 +96,7 @@ impl BufferScale {
         let lacking = spare.saturating_sub_unsigned(coming).min(0).unsigned_abs();
         let floor = self.floor_bytes() as u64;
         let excess = held_bytes.saturating_sub(floor).min(lacking);
-        self.socket_excess.set(excess, floor / 2);
+        self.socket_excess.set(excess, floor / 2, self.period());
     }
 
     /// The present limit of a buffer that may hold `max_bytes` while the whole budget is available.
@@ -206,6 +206,7 @@ impl BusySockets {
 
 #[cfg(test)]
 mod tests {
+    use super::super::socket_excess::Exemption;
     use super::*;
 
     #[test]
@@ -265,12 +266,12 @@ mod tests {
 
     #[test]
     fn socket_buffers_may_take_the_spare_memory_and_always_the_floor() {
-        let scale = BufferScale::new(1600);
         for (spare, held, excess) in [(0, 900, 0), (-50, 900, 50), (-500, 130, 30), (-500, 100, 0)]
         {
+            let scale = BufferScale::new(1600);
             scale.sample(spare, 0);
             scale.sample_sockets(held);
-            let freed = (0..1000).filter(|_| scale.socket_excess.free(1, 0));
+            let freed = (0..1000).filter(|_| scale.socket_excess.free(&Exemption::default(), 1, 0));
             assert_eq!(freed.count(), excess, "{spare} spare, {held} held");
         }
     }
