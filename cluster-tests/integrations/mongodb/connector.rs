@@ -8,7 +8,7 @@ use serde_json::Value;
 use crate::admin::rest::api::Api;
 use crate::harness::config::{Config, Files};
 use crate::harness::node::Node;
-use crate::harness::trio::Trio;
+use crate::harness::trio::{Trio, leaders};
 use crate::harness::{http, program, repository, script, wait};
 
 const CHANGE: Duration = Duration::from_secs(60);
@@ -42,10 +42,17 @@ pub fn wait_for(node: &Node, name: &str, value: u64) {
 #[track_caller]
 pub fn runner(trio: &Trio) -> usize {
     wait::until("a node runs the connector", CHANGE, || {
-        trio.nodes
-            .iter()
-            .position(|node| metric(node, "running") == 1)
+        (0..3).find(|&index| {
+            let node = &trio.nodes[index];
+            metric(node, "running") == 1 && leads_a_shard(node, index)
+        })
     })
+}
+
+/// The metric `running` stays 1 for a moment after the node has handed over its leadership.
+fn leads_a_shard(node: &Node, index: usize) -> bool {
+    let mut groups = leaders(node).into_iter().flatten();
+    groups.any(|(group, leader)| group != "meta" && leader == index)
 }
 
 /// The log lines that contain `text`.

@@ -94,7 +94,7 @@ async fn a_webhook_and_a_shared_subscription_end_with_the_true_state_after_a_kil
     let survivors = [(leader + 1) % 3, (leader + 2) % 3];
     let mut groups = (0..100).map(|number| format!("$share/group-{number}/{ALL}"));
     let group = groups
-        .find(|group| leader_of(&trio.nodes[0], group) == Some(leader))
+        .find(|group| leader_of(&trio.nodes[leader], group) == Some(leader))
         .expect("the node leads a shard");
 
     let mut fleet = Fleet::default();
