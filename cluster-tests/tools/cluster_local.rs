@@ -107,10 +107,6 @@ fn nodes_fail_and_return_on_request_and_never_outlive_the_command() {
             .contains("try: troupemq local kill node3")
     );
     folder.expect("--free-ports", 1, "already running");
-    // The oldest node begins the record of events, so its own loss is reported only after that.
-    folder.expect("freeze node2", 0, "Froze node2.");
-    folder.wait_for("Event: node2 was lost.");
-    folder.expect("resume node2", 0, "node2 is ready.");
     folder.expect("kill node1", 0, "Killed node1.");
     folder.wait_for("Event: node1 was lost.");
     folder.expect("freeze node1", 1, "node1 is not running");
@@ -123,6 +119,9 @@ fn nodes_fail_and_return_on_request_and_never_outlive_the_command() {
             .count(),
         1
     );
+    folder.expect("freeze node2", 0, "Froze node2.");
+    folder.wait_for("Event: node2 was lost.");
+    folder.expect("resume node2", 0, "node2 is ready.");
     folder.expect("freeze node3", 0, "Froze node3.");
     let pids = folder.pids();
     running.kill();

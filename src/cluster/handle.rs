@@ -849,6 +849,13 @@ impl Cluster {
         node.meta.members().into_iter().map(member).collect()
     }
 
+    /// The earliest incarnation of each member that this process knows of. Those from before the
+    /// lowest supported cluster version are left out.
+    #[doc(hidden)]
+    pub fn first_incarnations(&self) -> BTreeMap<NodeId, Incarnation> {
+        self.inner.node.meta.first_incarnations()
+    }
+
     /// The zone of each member that has one, by the member's name.
     #[doc(hidden)]
     pub fn zones(&self) -> BTreeMap<String, String> {

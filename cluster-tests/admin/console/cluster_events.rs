@@ -211,6 +211,28 @@ async fn a_subscriber_and_a_webhook_learn_of_a_drain_a_stop_an_outage_and_a_leav
     assert_eq!([&left["node"], &left["cause"]], ["node1", "STOPPED"]);
 }
 
+#[test]
+fn a_node_that_ends_as_soon_as_it_is_first_ready_has_a_failover() {
+    let _permit = acquire(Weight::Node);
+    for cause in ["STOPPED", "LOST"] {
+        let mut node = api::lone_node(|_| {});
+        if cause == "LOST" {
+            node.kill();
+        } else {
+            node.stop();
+        }
+        node.start();
+        let api = SocketAddr::from(([127, 0, 0, 1], api::port_of(&node)));
+        let failovers = wait::until("the record has the failover", SOON, || {
+            let (_, body) = http::get(api, "/api/v1/management/failovers")?;
+            let items = serde_json::from_str::<Value>(&body).ok()?["items"].take();
+            items[0]["id"].is_u64().then_some(items)
+        });
+        assert_eq!(failovers[0]["cause"], cause, "{failovers}");
+        assert!(failovers[1].is_null(), "{failovers}");
+    }
+}
+
 #[tokio::test]
 async fn a_restored_watcher_has_not_seen_the_numbers_of_the_new_cluster() {
     let _permit = acquire(Weight::Cluster);

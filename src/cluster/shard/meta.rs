@@ -10,6 +10,7 @@ use tokio::sync::watch;
 
 use crate::group::placement::Zones;
 use crate::protocol::codec::{decode, encode};
+use crate::protocol::version::is_supported;
 use crate::raft::Payload;
 use crate::raft::state_machine::Machine;
 use crate::replica::meta::{Member, MetaEvent, MetaState};
@@ -29,6 +30,8 @@ pub struct Meta {
     state: RwLock<MetaState>,
     /// Locked after `state`.
     zones: RwLock<Zones>,
+    /// See `Cluster::first_incarnations`. Locked after `state`.
+    first_incarnations: RwLock<BTreeMap<NodeId, Incarnation>>,
     changed: watch::Sender<()>,
     /// True if applied entries are current, and false while the node replays history.
     is_current: AtomicBool,
@@ -38,6 +41,7 @@ impl Meta {
     pub fn load(store: &dyn StateStore) -> Result<Arc<Self>, StorageError> {
         let (state, zones) = read(&mut |visit| store.load(visit))?;
         Ok(Arc::new(Self {
+            first_incarnations: RwLock::new(supported_incarnations(&state)),
             state: RwLock::new(state),
             zones: RwLock::new(zones),
             changed: watch::Sender::new(()),
@@ -83,6 +87,21 @@ impl Meta {
         }
     }
 
+    pub fn first_incarnations(&self) -> BTreeMap<NodeId, Incarnation> {
+        self.first_incarnations.read().clone()
+    }
+
+    fn track_first_incarnation(&self, event: &MetaEvent, cluster_version: u16) {
+        let mut firsts = self.first_incarnations.write();
+        match *event {
+            MetaEvent::Up { node, incarnation } if is_supported(cluster_version) => {
+                firsts.entry(node).or_insert(incarnation);
+            }
+            MetaEvent::Removed { node } => _ = firsts.remove(&node),
+            MetaEvent::Up { .. } | MetaEvent::Down { .. } => {}
+        }
+    }
+
     /// The cluster version, or 0 if it was never stored.
     pub fn cluster_version(&self) -> u16 {
         self.state.read().level
@@ -102,6 +121,12 @@ fn names(state: &MetaState) -> BTreeMap<NodeId, String> {
         .iter()
         .map(|(&id, member)| (id, member.name.clone()))
         .collect()
+}
+
+/// The members' incarnations, or none if the cluster version is too old.
+fn supported_incarnations(state: &MetaState) -> BTreeMap<NodeId, Incarnation> {
+    let members = state.members.iter().filter(|_| is_supported(state.level));
+    members.map(|(&id, it)| (id, it.incarnation)).collect()
 }
 
 /// Logs a membership event. Replayed history is logged at debug level.
@@ -137,6 +162,7 @@ impl Machine for Meta {
         for command in commands {
             let names = names(&state);
             for event in state.apply(command) {
+                self.track_first_incarnation(&event, state.level);
                 log_event(
                     &event,
                     |id| {
@@ -201,6 +227,7 @@ impl Machine for Meta {
         // This flushes, so it comes before the lock, which the tasks for pings and leases read.
         incoming.make_current(applied).map_err(io::Error::other)?;
         let mut present = self.state.write();
+        *self.first_incarnations.write() = supported_incarnations(&state);
         *present = state;
         *self.zones.write() = zones;
         drop(present);

@@ -31,6 +31,8 @@ pub(super) struct View {
     pub skew_ms: i64,
     pub mono_ms: u64,
     pub members: Vec<MemberStatus>,
+    /// Where the record of a new member begins. A release without the record leaves no entry.
+    pub first_incarnations: BTreeMap<NodeId, Incarnation>,
     /// The members that have a link but do not respond.
     pub silent: Vec<NodeId>,
     pub groups: Vec<GroupStatus>,

@@ -148,21 +148,35 @@ struct Report<'a> {
 }
 
 impl Report<'_> {
+    /// Adds a member with its first incarnation. If that has ended, the next step reports it.
     fn add(&mut self, member: &MemberStatus) {
+        let first = self.facts.view.first_incarnations.get(&member.id);
         let known = Member {
             name: member.name.clone(),
-            incarnation: member.incarnation,
-            // The record does not report an end from before it began.
-            has_ended: self.record.head.reporter.is_none() && !member.alive,
+            incarnation: *first.unwrap_or(&member.incarnation),
+            // The nodes' own files have the failovers of a release without the record.
+            has_ended: first.is_none() && !member.alive,
             witnessed_ms: self.facts.view.now_ms,
             ..Member::default()
         };
         self.record.head.members.insert(member.id, known);
     }
 
+    fn join(&mut self, member: &MemberStatus) {
+        self.add(member);
+        self.emit(Kind::Joined, member.id);
+    }
+
     /// Reports a member that has joined, or is back with a new incarnation.
     fn admit(&mut self, member: &MemberStatus) {
         let view = self.facts.view;
+        let first = view.first_incarnations.get(&member.id);
+        // A new member may have served clients and ended before it stored a notice.
+        if !self.record.head.members.contains_key(&member.id)
+            && first.is_some_and(|first| view.has_ended(member.id, *first))
+        {
+            return self.join(member);
+        }
         let Some(notice) = self.facts.notices.get(&member.id) else {
             return;
         };
@@ -174,10 +188,7 @@ impl Report<'_> {
             return;
         }
         match self.record.head.members.get_mut(&member.id) {
-            None if notice.incarnation == member.incarnation => {
-                self.add(member);
-                self.emit(Kind::Joined, member.id);
-            }
+            None if notice.incarnation == member.incarnation => self.join(member),
             Some(known) if known.has_ended && notice.incarnation > known.incarnation => {
                 known.incarnation = notice.incarnation;
                 known.has_ended = false;

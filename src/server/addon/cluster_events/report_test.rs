@@ -28,6 +28,12 @@ struct Trio {
 
 impl Trio {
     fn new() -> Self {
+        let mut trio = Self::without_record();
+        assert_eq!(trio.pass(100), NONE);
+        trio
+    }
+
+    fn without_record() -> Self {
         let mut trio = Self::default();
         trio.view.own = 1;
         trio.view.now_ms = 100_000;
@@ -39,12 +45,13 @@ impl Trio {
             ..GroupStatus::default()
         }];
         (1..=3).for_each(|node| trio.start(node));
-        assert_eq!(trio.pass(100), NONE);
         trio
     }
 
     fn start(&mut self, id: NodeId) {
         let incarnation = self.view.now_ms;
+        let firsts = &mut self.view.first_incarnations;
+        firsts.entry(id).or_insert(incarnation);
         self.view.members.retain(|it| it.id != id);
         self.view.members.push(MemberStatus {
             id,
@@ -66,6 +73,13 @@ impl Trio {
 
     fn notice(&mut self, id: NodeId) -> &mut Notice {
         self.notices.get_mut(&id).unwrap()
+    }
+
+    /// Ends a node's incarnation before it has stored a notice.
+    fn lose_early(&mut self, id: NodeId) {
+        self.notices.remove(&id);
+        let member = self.member(id);
+        (member.alive, member.connected) = (false, false);
     }
 
     /// Each event as its type, its node and the tolerated failures.
@@ -151,6 +165,42 @@ fn a_drain_a_stop_a_removal_and_a_join_are_told_apart() {
     assert_eq!(trio.pass(100), NONE);
     trio.view.groups[0].voters = vec![1, 3, 4];
     assert_eq!(trio.pass(100), ["NODE_JOINED n4 1"]);
+}
+
+#[test]
+fn a_loss_before_the_record_began_is_reported() {
+    let mut trio = Trio::without_record();
+    trio.lose_early(3);
+    assert_eq!(trio.pass(100), NONE);
+    assert_eq!(trio.pass(100), ["NODE_LOST n3 0"]);
+}
+
+#[test]
+fn a_restart_before_the_record_began_is_reported() {
+    let mut trio = Trio::without_record();
+    let (incarnation, at_ms) = (100_000, 100_050);
+    trio.stops.insert(3, Stop { incarnation, at_ms });
+    trio.view.now_ms += 1_000;
+    trio.start(3);
+    assert_eq!(trio.pass(100), NONE);
+    assert_eq!(trio.pass(100), ["NODE_STOPPED n3 0", "NODE_BACK n3 1"]);
+}
+
+#[test]
+fn the_loss_of_a_new_member_without_a_notice_is_reported() {
+    let mut trio = Trio::new();
+    trio.start(4);
+    trio.lose_early(4);
+    assert_eq!(trio.pass(100), ["NODE_JOINED n4 1"]);
+    assert_eq!(trio.pass(100), ["NODE_LOST n4 1"]);
+}
+
+#[test]
+fn a_loss_under_a_release_without_the_record_is_not_reported_again() {
+    let mut trio = Trio::without_record();
+    trio.view.first_incarnations.remove(&3);
+    trio.lose_early(3);
+    assert_eq!([trio.pass(100), trio.pass(100)], [NONE, NONE]);
 }
 
 #[test]

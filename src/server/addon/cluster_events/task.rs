@@ -85,6 +85,7 @@ fn view(cluster: &Cluster, dropped: u64) -> View {
         mono_ms: now.mono_ms,
         silent: silent.map(|member| member.id).collect(),
         members,
+        first_incarnations: cluster.first_incarnations(),
         groups: cluster.status().groups,
         has_majority: cluster.reaches_majority(),
         dropped,
