@@ -118,24 +118,23 @@ async fn seven_nodes_survive_the_loss_of_each_zone_and_none_is_ready_without_a_m
     client.subscribe("t", QoS::AtLeastOnce).await;
     client.disconnect().await;
 
-    // The first loss can precede the record of the zones, so zone a is lost twice.
-    for (round, zone) in ["a", "b", "c", "a"].into_iter().enumerate() {
+    for zone in ["a", "b", "c"] {
         let (mut lost, survivors): (Vec<_>, Vec<_>) = nodes
             .iter_mut()
             .zip(ZONES)
             .partition(|(_, of_node)| *of_node == zone);
-        store(lost[0].0, &format!("before {round}")).await;
+        store(lost[0].0, &format!("before {zone}")).await;
         for (node, _) in &mut lost {
             node.kill();
         }
 
-        store(survivors[0].0, &format!("without {round}")).await;
+        store(survivors[0].0, &format!("without {zone}")).await;
         wait::until("the survivors are ready", SOON * 3, || {
             survivors.iter().all(|(node, _)| node.is_up()).then_some(())
         });
         let status = survivors[0].0.status().expect("a status");
-        assert!(
-            round == 0 || status["zones"][&lost[0].0.name] == zone,
+        assert_eq!(
+            status["zones"][&lost[0].0.name], zone,
             "the zone of a dead member is known: {status}"
         );
         for (node, _) in &mut lost {
@@ -148,15 +147,24 @@ async fn seven_nodes_survive_the_loss_of_each_zone_and_none_is_ready_without_a_m
     }
     let mut client = connect(&nodes[6], &subscriber).await;
     let mut received: Vec<String> = Vec::new();
-    while received.last().is_none_or(|last| last != "without 3") {
+    while received.last().is_none_or(|last| last != "without c") {
         let text = client.text().await;
         // A resent message may arrive twice.
         if !received.contains(&text) {
             received.push(text);
         }
     }
-    let sent = (0..4).flat_map(|round| [format!("before {round}"), format!("without {round}")]);
-    assert_eq!(received, sent.collect::<Vec<_>>());
+    assert_eq!(
+        received,
+        [
+            "before a",
+            "without a",
+            "before b",
+            "without b",
+            "before c",
+            "without c"
+        ]
+    );
 
     let status = wait_complete(&nodes);
     let lost = majority_of_a_shard_only(&status);

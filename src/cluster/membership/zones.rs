@@ -49,14 +49,17 @@ pub fn reported(node: &ClusterState, id: NodeId) -> Option<Reported> {
     node.is_connected_to(id).then_some(Reported { zone })
 }
 
-/// The zones of these nodes, as they report them or else as `meta` has recorded them.
+/// The zones of these nodes, as they report them or else as `meta` has recorded them. A node that
+/// was lost before its zone was recorded has the zone that it reported last.
 pub fn known(node: &ClusterState, ids: impl Iterator<Item = NodeId>) -> Zones {
     let mut recorded = node.meta.zones();
     ids.filter_map(|id| {
-        Some((
-            id,
-            reported(node, id).map_or_else(|| recorded.remove(&id), |report| report.zone)?,
-        ))
+        let last_reported = || node.operator.peer_info.lock().get(&id)?.zone.clone();
+        let zone = match reported(node, id) {
+            Some(report) => report.zone,
+            None => recorded.remove(&id).or_else(last_reported),
+        };
+        Some((id, zone?))
     })
     .collect()
 }
@@ -74,15 +77,14 @@ pub fn are_recorded(node: &ClusterState) -> bool {
     })
 }
 
-/// The members whose reported zone differs from the recorded one.
+/// The members whose known zone differs from the recorded one.
 fn unrecorded(node: &ClusterState) -> Vec<(NodeId, Option<String>)> {
     let recorded = node.meta.zones();
-    let reports = node
-        .meta
-        .members()
+    let members: Vec<NodeId> = node.meta.members().into_iter().map(|(id, _)| id).collect();
+    let mut known = known(node, members.iter().copied());
+    members
         .into_iter()
-        .filter_map(|(id, _)| Some((id, reported(node, id)?.zone)));
-    reports
+        .map(|id| (id, known.remove(&id)))
         .filter(|(id, zone)| zone.as_ref() != recorded.get(id))
         .collect()
 }

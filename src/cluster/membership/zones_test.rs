@@ -125,3 +125,28 @@ async fn zones_follow_changes_of_the_members() {
     restart(&plan, &mut nodes, 1, None).await;
     wait_voters_in(&nodes[0], "-aabb").await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lost_member_without_a_recorded_zone_gets_the_one_that_it_reported_last() {
+    let plan = Plan::new(3, Mode::File);
+    let mut nodes = Vec::new();
+    for (node, zone) in ["a", "b", "c"].into_iter().enumerate() {
+        nodes.push(start(&plan, node, Some(zone)).await);
+    }
+    wait_voters_in(&nodes[0], "abc").await;
+    nodes.remove(2).cluster.shutdown().await;
+    let lost = node_id(&Plan::name(2));
+    let state = || format!("{:?}", nodes[0].cluster.status());
+    let leader = || {
+        let mut all = nodes.iter().map(|node| node.cluster.state());
+        all.find(|node| node.meta_group().view().leads && !node.is_connected_to(lost))
+    };
+    wait_for("a leader", || leader().is_some(), state).await;
+    let leader = leader().unwrap();
+
+    write_meta(leader, Payload::Zones(vec![(lost, None)])).await;
+
+    assert_eq!(known(leader, [lost].into_iter())[&lost], "c");
+    let is_recorded = || leader.meta.zones().contains_key(&lost);
+    wait_for("the zone's record", is_recorded, state).await;
+}
