@@ -210,7 +210,7 @@ fn import_behind_proxy(site: &Site, port: u16, more: &str) -> Finished {
         format!("listener {port} 127.0.0.1\nenable_proxy_protocol 2\nrequire_certificate true\nallow_anonymous true\n{more}"),
     );
     let finished = site.try_shell("troupemq config import mosquitto.conf --output .");
-    for advice in ["certfile", "cafile", "RSA"] {
+    for advice in ["certfile", "cafile", "RSA", "remove the element"] {
         assert!(!finished.stderr.contains(advice), "{advice}: {finished:?}");
     }
     finished
@@ -277,5 +277,19 @@ fn the_import_leaves_a_certificate_check_without_a_user_name_to_the_proxy() {
             "restricts access and is not carried over",
             "let the proxy require one",
         ],
+    );
+}
+
+#[test]
+fn the_import_says_how_to_take_headers_only_from_the_proxy() {
+    let site = Site::new();
+    site.put(
+        "mosquitto.conf",
+        "listener 1883 127.0.0.1\nenable_proxy_protocol 2\nallow_anonymous true\n",
+    );
+    assert_says(
+        &site.try_shell("troupemq config import mosquitto.conf --output ."),
+        0,
+        &["add it to the listener's <trusted-proxies>"],
     );
 }

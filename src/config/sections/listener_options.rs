@@ -105,7 +105,7 @@ impl Network {
     pub fn read_trusted_proxies(parent: &View<'_>) -> Vec<Self> {
         let proxies = parent.at("trusted-proxies");
         if proxies.exists() && proxies.all("proxy").is_empty() {
-            proxies.error("found no <proxy>; add the address of each proxy, or remove the element");
+            proxies.error("found no <proxy>; add the address of each proxy");
         }
         let mut networks = Vec::new();
         for proxy in proxies.all("proxy") {

@@ -8,6 +8,7 @@ use super::xml::Xml;
 use crate::config::Level;
 
 const ADMITS_NOBODY: &str = "no client can log in on this listener, as in Mosquitto 2; add password_file, or `allow_anonymous true`, which was the default of Mosquitto 1";
+const ADMITS_NO_CERTIFICATE: &str = "no client can log in on this listener, as in Mosquitto 2; add password_file, or `use_identity_as_username true` to log in with the certificate";
 
 /// The security options of one listener.
 #[derive(Clone, Default, PartialEq)]
@@ -151,7 +152,12 @@ pub(super) fn convert(
             .as_ref()
             .filter(|_| admits_nobody && !output.has_errors())
         {
-            output.report(head.diagnostic(Level::Warning, ADMITS_NOBODY));
+            let advice = if listener.requires_certificate {
+                ADMITS_NO_CERTIFICATE
+            } else {
+                ADMITS_NOBODY
+            };
+            output.report(head.diagnostic(Level::Warning, advice));
         }
         let own = listener.sockets.iter().map(|(name, _)| name.as_str());
         match groups.iter_mut().find(|(known, _)| *known == policy) {

@@ -85,7 +85,8 @@ const OF_OPTIONS: &[(&str, &[When], &str)] = &[
     (
         "enable_proxy_protocol",
         &[Set],
-        "a connection without a PROXY header is served too",
+        "a connection without a PROXY header is served too; to take a header only from your proxy, \
+         add it to the listener's <trusted-proxies> (docs/load-balancers.md)",
     ),
     ("global_max_connections", &[POSITIVE], REFUSED_CONNECTION),
     ("max_connections", &[POSITIVE], REFUSED_CONNECTION),
