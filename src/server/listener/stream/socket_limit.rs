@@ -222,7 +222,7 @@ impl SocketLimit {
             SWEPT,
             peer = ?stream.peer_addr().ok(),
             unread_bytes,
-            "disconnecting a client with a backlog in its socket: the socket buffers take the node's memory reserve; add nodes, or give them more memory"
+            "disconnecting a client with a backlog in its socket: the socket buffers take too much of the node's memory, or grow too fast; add nodes, or give them more memory"
         );
         reset(stream);
         true
