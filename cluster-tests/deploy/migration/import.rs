@@ -564,23 +564,6 @@ fn a_difference_is_named_only_for_a_file_that_has_it() {
 }
 
 #[test]
-fn a_listener_with_certificates_that_admits_no_client_is_not_advised_to_allow_anonymous_ones() {
-    let site = Site::new();
-    site.make_server_keys();
-    site.put(
-        "mosquitto.conf",
-        "listener 8883 127.0.0.1\ncafile ca.crt\ncertfile server.crt\nkeyfile server.key\nrequire_certificate true\n",
-    );
-    let imported = site.try_shell(IMPORT);
-    assert_says(
-        &imported,
-        0,
-        &["no client can log in", "`use_identity_as_username true`"],
-    );
-    assert!(!imported.stderr.contains("allow_anonymous"), "{imported:?}");
-}
-
-#[test]
 fn a_listener_that_admits_no_client_and_a_widened_option_get_a_warning() {
     let site = Site::new();
     site.put("mosquitto.conf", "port 1883\n");

@@ -293,3 +293,25 @@ fn the_import_says_how_to_take_headers_only_from_the_proxy() {
         &["add it to the listener's <trusted-proxies>"],
     );
 }
+
+#[test]
+fn the_import_names_what_a_login_with_a_certificate_lacks() {
+    for (lines, advice) in [
+        (
+            "enable_proxy_protocol 2",
+            "require_certificate with use_identity_as_username",
+        ),
+        (
+            "enable_proxy_protocol 1\nuse_identity_as_username true",
+            "`enable_proxy_protocol 2`",
+        ),
+    ] {
+        let site = Site::new();
+        site.put(
+            "mosquitto.conf",
+            format!("listener 1883 127.0.0.1\nrequire_certificate true\n{lines}\n"),
+        );
+        let finished = site.try_shell("troupemq config import mosquitto.conf --output .");
+        assert_says(&finished, 2, &[advice]);
+    }
+}

@@ -7,8 +7,8 @@ use super::source::{Options, Source};
 use super::xml::Xml;
 use crate::config::Level;
 
-const ADMITS_NOBODY: &str = "no client can log in on this listener, as in Mosquitto 2; add password_file, or `allow_anonymous true`, which was the default of Mosquitto 1";
-const ADMITS_NO_CERTIFICATE: &str = "no client can log in on this listener, as in Mosquitto 2; add password_file, or `use_identity_as_username true` to log in with the certificate";
+const ADMITS_NOBODY: &str = "no client can log in on this listener, as in Mosquitto 2; add password_file, or require_certificate with use_identity_as_username; \
+                             `allow_anonymous true`, the default of Mosquitto 1, admits clients without a login";
 
 /// The security options of one listener.
 #[derive(Clone, Default, PartialEq)]
@@ -152,12 +152,7 @@ pub(super) fn convert(
             .as_ref()
             .filter(|_| admits_nobody && !output.has_errors())
         {
-            let advice = if listener.requires_certificate {
-                ADMITS_NO_CERTIFICATE
-            } else {
-                ADMITS_NOBODY
-            };
-            output.report(head.diagnostic(Level::Warning, advice));
+            output.report(head.diagnostic(Level::Warning, ADMITS_NOBODY));
         }
         let own = listener.sockets.iter().map(|(name, _)| name.as_str());
         match groups.iter_mut().find(|(known, _)| *known == policy) {

@@ -39,7 +39,7 @@ const PROTECTIONS: &[(&[&str], &str)] = &[
     ),
     (
         &["use_identity_as_username"],
-        "it has no effect without require_certificate; add that, or remove the line",
+        "it has no effect without require_certificate and either certfile or `enable_proxy_protocol 2`; add them, or remove the line",
     ),
     (&["require_certificate", "crlfile"], NO_TLS),
     (&["bridge_certfile", "bridge_keyfile"], NO_BRIDGE_TLS),
