@@ -152,10 +152,8 @@ async fn run(config: Arc<Config>, console: Option<SocketAddr>, arguments: &Start
                     } else if broker.needs_restart() {
                         restart(&failure, broker.restart_variable());
                     }
-                    tracing::error!("stopping: {failure}");
-                    // Dropping the broker could block on the disk, or log further errors after the
-                    // remedy.
-                    std::process::exit(1);
+                    // Dropping the broker could block on the disk.
+                    exit_after(|| tracing::error!("stopping: {failure}"));
                 }
                 if let Some(misplaced) = broker.cluster().cluster_mismatch() {
                     drop(may_stop);
@@ -198,7 +196,14 @@ fn restart(reason: &str, variable: Option<(&str, String)>) -> ! {
                 .exec()
         },
     );
-    tracing::error!(%error, "cannot restart; start the node again");
+    exit_after(|| tracing::error!(%error, "cannot restart; start the node again"));
+}
+
+/// Makes a line with the remedy the last of the log, by keeping other threads from writing.
+fn exit_after(log_remedy: impl FnOnce()) -> ! {
+    // The lock is reentrant.
+    let _stderr = std::io::stderr().lock();
+    log_remedy();
     std::process::exit(1);
 }
 
