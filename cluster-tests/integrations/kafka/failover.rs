@@ -6,6 +6,7 @@ use std::time::Duration;
 use rdkafka::types::RDKafkaRespErr::{
     RD_KAFKA_RESP_ERR_LEADER_NOT_AVAILABLE, RD_KAFKA_RESP_ERR_NO_ERROR,
 };
+use rustix::process::Signal;
 use troupemq_mqtt::QoS::AtLeastOnce;
 
 use super::front::{self, Front};
@@ -262,7 +263,7 @@ async fn tansu_may_be_killed_and_come_back_empty() {
         return;
     };
     servers::create(&tansu.servers, "out", 2);
-    let (node, _extension) = start(&kafka_file(
+    let (mut node, _extension) = start(&kafka_file(
         &tansu.servers,
         "",
         &to_kafka("out", &["n"], "out", ""),
@@ -273,7 +274,10 @@ async fn tansu_may_be_killed_and_come_back_empty() {
         .publish("n", b"before", AtLeastOnce)
         .await;
     wait_drained(&node, "kafka/out");
+    // The mapping shows its first error, and a dying server would reset a connect, not refuse it.
+    node.signal(Signal::STOP);
     tansu.kill();
+    node.signal(Signal::CONT);
     let counter = Counter::start(vec![node.mqtt()], "n");
     wait_failing(&node, "kafka/out", "Connection refused");
     counter.advance(100);
