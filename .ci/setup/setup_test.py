@@ -171,7 +171,7 @@ class SetupTest(unittest.TestCase):
     def test_node_comes_from_conda_forge_only_if_it_is_too_old(self):
         self.fake("micromamba")
         self.fake("npm")
-        for version, installations in (("v20.19.0", 0), ("v22.1.0", 0), ("v18.20.4", 1)):
+        for version, installations in (("v26.0.0", 0), ("v28.1.0", 0), ("v24.11.1", 1)):
             self.fake("node", f"echo {version}")
             self.assertEqual(self.make("test-node").returncode, 0)
             self.assertEqual(len(self.calls("micromamba")), installations)
