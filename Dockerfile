@@ -6,7 +6,7 @@
 # Folders, ports, user and environment match HiveMQ's image, so existing mounts and variables keep working (docs/containers.md).
 # `make image` builds the last stage from a binary that is already built.
 
-FROM rust:1.95-slim AS build
+FROM rust:1.100-slim AS build
 # AWS-LC, jemalloc, librdkafka and OpenSSL are built from source. The image gets the CA certificates, for connectors.
 RUN apt-get update && apt-get install -y --no-install-recommends make perl g++ rsync ca-certificates && rm -rf /var/lib/apt/lists/*
 COPY . /source

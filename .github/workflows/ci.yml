@@ -18,7 +18,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --init
     env:
       CARGO_PROFILE_DEV_DEBUG: "0"
@@ -65,7 +65,7 @@ jobs:
     # The tests install Debian packages, create network namespaces and mount file systems.
     # Those with a memory limit create a group below the root of cgroup v2.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init --cgroupns host
     steps:
       - uses: actions/checkout@v5

@@ -15,7 +15,7 @@ jobs:
     # The tests install Debian packages, create network namespaces and mount file systems.
     # Those with a memory limit create a group below the root of cgroup v2.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init --cgroupns host
     env:
       CARGO_PROFILE_DEV_DEBUG: "0"
@@ -41,7 +41,7 @@ jobs:
     timeout-minutes: 180
     # The tests start their own Docker engine, which creates cgroups.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init --cgroupns host
     env:
       CARGO_PROFILE_DEV_DEBUG: "0"
@@ -63,7 +63,7 @@ jobs:
     timeout-minutes: 180
     # The tests install Debian packages, create network namespaces and mount file systems.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init
     env:
       CARGO_PROFILE_DEV_DEBUG: "0"

@@ -22,7 +22,7 @@ jobs:
     timeout-minutes: 180
     # The image in which the release archive is built.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --init
     env:
       CARGO_PROFILE_DEV_DEBUG: "0"

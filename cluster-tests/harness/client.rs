@@ -119,6 +119,7 @@ impl Client {
 
     /// Connects with existing client-side session state. Unacknowledged packets are resent if the
     /// broker still has the session, and discarded otherwise. A failure returns the session.
+    #[expect(clippy::result_large_err, reason = "the client is larger")]
     pub async fn try_resume(
         address: SocketAddr,
         options: &Options,

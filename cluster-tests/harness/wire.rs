@@ -76,7 +76,7 @@ async fn pump(
                 .windows(FRAGILE.len())
                 .position(|bytes| bytes == FRAGILE)
             && damage
-                .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| {
+                .try_update(Ordering::Relaxed, Ordering::Relaxed, |left| {
                     left.checked_sub(1)
                 })
                 .is_ok()

@@ -305,9 +305,9 @@ impl Parser<'_> {
         let trimmed = element.text.trim();
         if trimmed.len() < element.text.len() {
             let trimmed = trimmed.to_owned();
+            let untrimmed = std::mem::replace(&mut element.text, trimmed);
             // White space between child elements is only formatting.
-            element.untrimmed = Some(std::mem::replace(&mut element.text, trimmed))
-                .filter(|_| element.children.is_empty());
+            element.untrimmed = element.children.is_empty().then_some(untrimmed);
         }
         match self.open.last_mut() {
             Some(parent) => parent.children.push(element),

@@ -167,7 +167,7 @@ impl TokenBucket {
     fn update(&self, change: impl FnMut(u64) -> Option<u64>) {
         _ = self
             .full_at_ns
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, change);
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, change);
     }
 }
 

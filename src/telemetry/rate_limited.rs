@@ -50,7 +50,7 @@ impl RateLimited {
         };
         let is_admitted = self
             .due_ns
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, next)
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, next)
             .is_ok();
         if !is_admitted {
             self.suppressed.fetch_add(1, Ordering::Relaxed);

@@ -200,7 +200,10 @@ fn rewrite(key: i16, response: &mut Vec<u8>, port: u16, advertised_port: u16) {
         let is_sasl =
             |entry: &&[u8]| [SASL_HANDSHAKE, SASL_AUTHENTICATE].contains(&i16::from(entry[1]));
         let mut entries: Vec<&[u8]> = response[10..]
-            .chunks_exact(6)
+            .as_chunks::<6>()
+            .0
+            .iter()
+            .map(|entry| &entry[..])
             .filter(|entry| !is_sasl(entry))
             .collect();
         entries.extend([

@@ -63,7 +63,7 @@ async fn a_new_filter_has_no_gap_after_a_retained_message_from_another_node() {
     for (topic, qos) in [("direct", AtLeastOnce), ("outbox", ExactlyOnce)] {
         let mut client = Client::connect(trio.mqtt(1), &Options::v5(topic).persistent()).await;
         let publishing = tokio::spawn(async move {
-            for number in 0_u64.. {
+            for number in 0..u64::MAX {
                 client
                     .publish_retained(topic, number.to_string().as_bytes(), qos)
                     .await;

@@ -218,7 +218,7 @@ async fn a_stream_that_opens_during_traffic_has_no_gap_and_no_duplicate() {
     ));
     let mut client = publisher(&node).await;
     let publishing = tokio::spawn(async move {
-        for number in 0_u64.. {
+        for number in 0..u64::MAX {
             let mut packet = publish("n/1", number.to_string().as_bytes(), AtLeastOnce);
             packet.retain = number % 64 < 8;
             client.try_publish(packet).await.unwrap();
@@ -250,7 +250,7 @@ async fn a_retained_message_is_followed_by_its_direct_successor() {
     let (node, reader) = start("<last-message-cache>false</last-message-cache>");
     let mut client = publisher(&node).await;
     let publishing = tokio::spawn(async move {
-        for number in 0_u64.. {
+        for number in 0..u64::MAX {
             client
                 .publish_retained("n", number.to_string().as_bytes(), AtLeastOnce)
                 .await;

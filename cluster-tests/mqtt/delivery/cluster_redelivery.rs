@@ -42,7 +42,7 @@ async fn messages_sent_after_acknowledgements_that_were_lost_come_again_with_dup
         subscriber.puback(message).await;
     }
     while let Ok(message) = subscriber.try_message(Duration::from_millis(200)).await {
-        seen.insert(message.payload.clone());
+        seen.insert(message.payload);
     }
     println!(
         "{} messages in the first window, {} in all",

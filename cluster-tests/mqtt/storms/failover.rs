@@ -47,7 +47,7 @@ type Attempts = Mutex<BTreeMap<String, (Instant, Outcome)>>;
 
 async fn device(number: usize, way: Way, balancer: SocketAddr, attempts: Arc<Attempts>) {
     let patience = Duration::from_secs(2 + number as u64 % 4);
-    for attempt in 0.. {
+    for attempt in 0..u64::MAX {
         let name = format!("{number}/{attempt}");
         let began = Instant::now();
         let record = |outcome| {

@@ -233,8 +233,8 @@ async fn reconnect(nodes: Vec<SocketAddr>, number: usize) -> Client {
     } else {
         options
     };
-    let old = Some(Client::connect(nodes[number % nodes.len()], &options).await)
-        .filter(|_| is_taken_over);
+    let old = Client::connect(nodes[number % nodes.len()], &options).await;
+    let old = is_taken_over.then_some(old);
     let mut new = Client::connect(nodes[(number + round) % nodes.len()], &options).await;
     new.try_publish(Publish {
         retain: true,

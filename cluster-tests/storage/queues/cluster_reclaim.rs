@@ -103,11 +103,11 @@ async fn fill(address: SocketAddr, number: usize) {
     let mut state = number as u64 + 1;
     for message in 0..MESSAGES {
         // Make the payload incompressible.
-        for word in payload.chunks_exact_mut(8) {
+        for word in payload.as_chunks_mut::<8>().0 {
             state = state
                 .wrapping_mul(6_364_136_223_846_793_005)
                 .wrapping_add(1_442_695_040_888_963_407);
-            word.copy_from_slice(&state.to_le_bytes());
+            *word = state.to_le_bytes();
         }
         payload[..8].copy_from_slice(&(message as u64).to_be_bytes());
         publisher

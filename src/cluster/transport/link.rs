@@ -201,7 +201,7 @@ impl Link {
         let less = |queued: usize| Some(queued.saturating_sub(bytes));
         let _ = self
             .queued_bytes
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, less);
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, less);
     }
 
     fn answered(&self, id: u64, response: Response) {

@@ -61,11 +61,7 @@ pub fn listed(names: &[String]) -> String {
     }
     let mut text = names.join(", ");
     if text.len() > LISTED_BYTES_MAX {
-        let cut = (0..=LISTED_BYTES_MAX)
-            .rev()
-            .find(|at| text.is_char_boundary(*at))
-            .unwrap_or_default();
-        text.truncate(cut);
+        text.truncate(text.floor_char_boundary(LISTED_BYTES_MAX));
         text.push_str("..");
     }
     text

@@ -326,7 +326,7 @@ pub fn pem(bytes: &[u8]) -> Option<Vec<u8>> {
             .replace("ï»¿", "")
             .replace("----------BEGIN ", "-----\n-----BEGIN ");
         text.split(['\n', '\r'])
-            .flat_map(|line| line.trim().bytes().chain([b'\n']))
+            .flat_map(|line| line.trim().bytes().chain(*b"\n"))
             .collect()
     })
 }

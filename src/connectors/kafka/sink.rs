@@ -156,7 +156,7 @@ impl KafkaSink {
             if sent > 0 {
                 self.health.delivered();
             }
-            self.producer = Some(producer).filter(|_| !creates_topic);
+            self.producer = (!creates_topic).then_some(producer);
             return Ok(());
         }
         errors.retain(|(_, code)| {

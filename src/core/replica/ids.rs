@@ -36,7 +36,7 @@ impl ShardId {
             "$share/"
                 .bytes()
                 .chain(group.share.bytes())
-                .chain([b'/'])
+                .chain(*b"/")
                 .chain(group.filter.bytes()),
             shards,
         )

@@ -16,7 +16,11 @@ pub(super) fn in_ethernet(ether_type: u16, bytes: &[u8]) -> Inner<'_> {
         // RFC 3032: the last label has the Bottom of Stack bit.
         MPLS => ip(
             bytes,
-            4 + 4 * bytes.chunks_exact(4).position(|label| label[2] & 1 != 0)?,
+            4 + 4 * bytes
+                .as_chunks::<4>()
+                .0
+                .iter()
+                .position(|label| label[2] & 1 != 0)?,
         ),
         // RFC 2516, with the PPP protocol numbers of IPv4 and IPv6.
         PPPOE_SESSION if matches!(bytes.get(6..8)?, [0, 0x21 | 0x57]) => ip(bytes, 8),

@@ -318,7 +318,7 @@ fn child_that_appends_until_it_is_killed() {
         return;
     };
     let storage = open(Path::new(&dir));
-    for index in 0.. {
+    for index in 0..u64::MAX {
         for group in 0..=SHARDS {
             append(&storage.log(group).unwrap(), entries(index..index + 1)).unwrap();
             storage

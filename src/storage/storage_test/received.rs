@@ -15,7 +15,7 @@ pub(super) fn messages(numbers: Range<u64>) -> Vec<ReceivedMessage> {
         key: key(0, number),
         value: value(number),
         head_bytes: 9,
-        summary: [b's'].into_iter().collect(),
+        summary: b"s"[..].into(),
     };
     numbers.map(one).collect()
 }

@@ -53,7 +53,7 @@ pub(super) fn store(storage: &Storage, index: u64, messages: &[(Vec<u8>, Vec<u8>
             key: key.clone(),
             value: [b"head", &message[..]].concat(),
             copy: Some(copy),
-            summary: [b's'].into_iter().collect(),
+            summary: b"s"[..].into(),
         }
     });
     let mut new: Vec<NewRecord> = new.collect();
@@ -386,7 +386,7 @@ fn bytes_that_the_log_does_not_have_are_stored_in_the_state() {
         key: key(0, number),
         value: message(u64::from(number == 4), 100),
         copy: Some(copy),
-        summary: [b's'].into_iter().collect(),
+        summary: b"s"[..].into(),
     });
     let state = storage.state(1).unwrap();
     let new: Vec<_> = new.collect();

@@ -92,7 +92,7 @@ impl Fetch {
             |last_ms: u64| (now_ms.saturating_sub(last_ms) >= interval_ms).then_some(now_ms);
         self.disk
             .exceeded_at_ms
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, is_due)
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, is_due)
             .is_ok()
     }
 }

@@ -106,7 +106,7 @@ fn keys_are_read_back_as_they_were_written() {
         }),
     ];
     for key in keys {
-        assert_eq!(RecordKey::decode(&key.encode()), Ok(key.clone()));
+        assert_eq!(RecordKey::decode(&key.encode()), Ok(key));
     }
 }
 

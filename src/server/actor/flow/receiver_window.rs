@@ -86,7 +86,7 @@ impl Usage<'_> {
         };
         let _ = self
             .0
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, next);
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, next);
     }
 
     pub(crate) fn key(self) -> ReceiverKey {

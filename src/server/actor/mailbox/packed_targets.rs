@@ -133,10 +133,9 @@ impl PackedTargets {
         table.is_reached = true;
         let mut targets = LocalTargets::new();
         for run in &self.runs {
-            for row in run.words.start * WORD_BITS..run.words.end * WORD_BITS {
-                if run.bits & (1_u64 << (row % WORD_BITS)) != 0 {
-                    targets.push(table.rows[row].clone());
-                }
+            let rows = run.words.start * WORD_BITS..run.words.end * WORD_BITS;
+            for row in rows.filter(|row| run.bits & (1_u64 << (row % WORD_BITS)) != 0) {
+                targets.push(table.rows[row].clone());
             }
         }
         targets

@@ -577,7 +577,7 @@ impl Hub {
         for client in candidates.take(count) {
             let one_more = |told: u64| (told < max).then_some(told + 1);
             if told
-                .fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_more)
+                .try_update(Ordering::Relaxed, Ordering::Relaxed, one_more)
                 .is_err()
             {
                 break;

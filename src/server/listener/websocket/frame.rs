@@ -253,13 +253,13 @@ fn close_status(payload: &[u8]) -> Result<Option<u16>, FrameError> {
 }
 
 fn unmask(bytes: &mut [u8], mask: [u8; 4]) {
-    let mut words = bytes.chunks_exact_mut(4);
-    for word in &mut words {
+    let (words, rest) = bytes.as_chunks_mut::<4>();
+    for word in words {
         for (byte, mask) in word.iter_mut().zip(mask) {
             *byte ^= mask;
         }
     }
-    for (byte, mask) in words.into_remainder().iter_mut().zip(mask) {
+    for (byte, mask) in rest.iter_mut().zip(mask) {
         *byte ^= mask;
     }
 }

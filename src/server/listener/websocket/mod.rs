@@ -16,7 +16,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio_tungstenite::tungstenite::handshake::server::{ErrorResponse, Request, Response};
 use tokio_tungstenite::tungstenite::http::{
     HeaderValue, StatusCode,
-    header::{ORIGIN, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_PROTOCOL},
+    header::{ORIGIN, SEC_WEBSOCKET_PROTOCOL},
 };
 use tokio_tungstenite::tungstenite::protocol::WebSocketConfig;
 use tokio_tungstenite::{accept_hdr_async_with_config, tungstenite};
@@ -28,9 +28,6 @@ use crate::telemetry::RateLimited;
 static FOREIGN_ORIGIN: RateLimited = RateLimited::new(Duration::from_secs(10));
 /// Characters of a refused origin that the log repeats.
 const ORIGIN_LEN_MAX: usize = 100;
-
-/// Length of a `Sec-WebSocket-Key`: 16 bytes in base64.
-const KEY_LEN: usize = 24;
 
 /// The path and subprotocols that a WebSocket listener accepts.
 #[derive(Debug)]
@@ -133,17 +130,6 @@ fn answer(
     mut response: Response,
     endpoint: &Endpoint,
 ) -> Result<Response, ErrorResponse> {
-    // RFC 6455 4.2.1
-    if request
-        .headers()
-        .get(SEC_WEBSOCKET_KEY)
-        .is_none_or(|key| key.len() != KEY_LEN || !key.as_bytes().ends_with(b"=="))
-    {
-        return Err(refusal(
-            StatusCode::BAD_REQUEST,
-            "Sec-WebSocket-Key has to be 16 bytes in base64\n".to_owned(),
-        ));
-    }
     if endpoint.path != "*" && request.uri().path() != endpoint.path {
         return Err(refusal(
             StatusCode::NOT_FOUND,

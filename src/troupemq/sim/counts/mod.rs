@@ -8,7 +8,7 @@ mod commits;
 mod device;
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::mqtt::QoS::{AtLeastOnce, ExactlyOnce};
 
@@ -160,8 +160,8 @@ fn a_message_costs_its_recorded_counts() {
         ("offline-message", Session::Persistent, "readings"),
     ] {
         check(1, |cluster| {
-            let receiver = Some(connected(cluster, "receiver", session, Some(filter)))
-                .filter(|_| scenario != "offline-message");
+            let receiver = connected(cluster, "receiver", session, Some(filter));
+            let receiver = (scenario != "offline-message").then_some(receiver);
             publish(cluster, scenario, false, receiver);
         });
     }

@@ -10,7 +10,7 @@ use troupemq_session::auth::built_in::hashes;
 use super::file::{Contents, HEAD_LINES, Problems, Row, WARNINGS_MAX};
 use crate::service::users::user::{ATTRIBUTES_MAX, Change, Secret, check_attribute_name};
 
-const DELIMITERS: [u8; 4] = [b',', b';', b'\t', b'|'];
+const DELIMITERS: [u8; 4] = *b",;\t|";
 /// The header is searched for within this many bytes.
 const HEAD_BYTES: usize = 64 * 1024;
 /// The parser takes at least eight bytes for each cell, even an empty one.

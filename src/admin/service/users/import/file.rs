@@ -277,8 +277,8 @@ fn read_xml(raw: &[u8], password_type: Option<PasswordType>, problems: &mut Prob
         }
     }
     for (name, user) in &credentials.users {
-        let roles = Some(user.roles.iter().map(|role| role.id.to_string()).collect())
-            .filter(|_| !user.roles.is_empty());
+        let roles = (!user.roles.is_empty())
+            .then(|| user.roles.iter().map(|role| role.id.to_string()).collect());
         match secret_of(user) {
             Ok(secret) => contents.rows.push(Row {
                 line: 0,

@@ -71,7 +71,7 @@ impl Client {
         let add = |count: u64| (count < max).then_some(count + 1);
         if node
             .connection_permits
-            .fetch_update(Relaxed, Relaxed, add)
+            .try_update(Relaxed, Relaxed, add)
             .is_ok()
         {
             return Some(ConnectionPermit(Some(Arc::clone(node))));

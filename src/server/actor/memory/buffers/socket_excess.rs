@@ -82,7 +82,7 @@ impl SocketExcess {
 /// Returns false if nothing was left.
 fn reduce(left: &AtomicU64, bytes: u64) -> bool {
     let less = |left: u64| (left > 0).then(|| left.saturating_sub(bytes));
-    left.fetch_update(Relaxed, Relaxed, less).is_ok()
+    left.try_update(Relaxed, Relaxed, less).is_ok()
 }
 
 #[cfg(test)]

@@ -103,7 +103,7 @@ impl MemoryAdmission {
     pub fn admit_socket(&self) -> bool {
         let take = |room: u64| room.checked_sub(TLS_CONNECTION_BYTES);
         self.socket_room_bytes
-            .fetch_update(Relaxed, Relaxed, take)
+            .try_update(Relaxed, Relaxed, take)
             .inspect_err(|_| self.refusals.inc())
             .is_ok()
     }

@@ -134,7 +134,7 @@ impl<R: Copy, const KINDS: usize> ClusterBudget<R, KINDS> {
         let add = |charged: u64| charged.checked_add(bytes).filter(|sum| *sum <= share);
         let before = self
             .charged
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, add)
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, add)
             .ok()?;
         let completed = Arc::clone(&self.completed);
         Some(StoredCharge {
