@@ -1,5 +1,6 @@
 //! Benchmarks a connection's in-memory queue at several lengths.
 
+use std::assert_matches;
 use std::sync::Arc;
 
 use criterion::{BenchmarkId, Criterion, Throughput};
@@ -37,7 +38,7 @@ pub fn all(criterion: &mut Criterion) {
             |bench, _| {
                 bench.iter(|| {
                     queue.push(delivery(), false, 0, &LIMITS);
-                    assert!(matches!(queue.pop(50, make::NOW_MS), Pop::Deliver(_)));
+                    assert_matches!(queue.pop(50, make::NOW_MS), Pop::Deliver(_));
                 });
             },
         );

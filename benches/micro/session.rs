@@ -1,5 +1,6 @@
 //! Benchmarks the session state machine.
 
+use std::assert_matches;
 use std::sync::Arc;
 
 use criterion::{Criterion, Throughput};
@@ -96,7 +97,7 @@ fn connected(settings: &Arc<SessionSettings>) -> Machine {
         &mut out,
     );
     machine.handle_registered(Ok(Registered::default()), NOW, &mut out);
-    assert!(matches!(out.last(), Some(Effect::Send(Packet::Connack(_)))));
+    assert_matches!(out.last(), Some(Effect::Send(Packet::Connack(_))));
     machine
 }
 

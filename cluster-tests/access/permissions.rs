@@ -1,5 +1,7 @@
 //! Tests of authorization, and of how each protocol version reports a denial.
 
+use std::assert_matches;
+
 use troupemq_mqtt::packet::{
     PacketId, Publish, RetainHandling, Subscribe, SubscriptionOptions, SubscriptionRequest,
 };
@@ -126,7 +128,7 @@ async fn each_filter_that_is_denied_is_reported_and_mqtt_3_1_is_closed() {
         let suback = subscribe(&mut client, &asked).await;
         match version {
             ProtocolVersion::V3_1 => {
-                assert!(matches!(suback, Err(Gone::Closed(_))), "{suback:?}");
+                assert_matches!(suback, Err(Gone::Closed(_)));
                 continue;
             }
             ProtocolVersion::V3_1_1 => {

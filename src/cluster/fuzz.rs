@@ -6,6 +6,7 @@
     reason = "test code, also built for the fuzzer"
 )]
 
+use std::assert_matches;
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -53,10 +54,10 @@ fn survives<T: Serialize + DeserializeOwned>(bytes: &[u8]) {
     };
     let again = frame(&value).expect("what was read can be written");
     let mut checked = Vec::new();
-    assert!(matches!(
+    assert_matches!(
         Framing::Checked.write(&mut checked, &again).now_or_never(),
         Some(Ok(_))
-    ));
+    );
     let Some(Ok(value)) = read(Framing::Checked, &checked) else {
         panic!("what was written cannot be read")
     };
@@ -80,7 +81,7 @@ fn handshake_fails(bytes: &[u8]) {
         got: 0,
     };
     let outcome = handshake::accept(&mut peer, us(), "secret", ALL, |_| Ok(())).now_or_never();
-    assert!(matches!(outcome, Some(Err(_))));
+    assert_matches!(outcome, Some(Err(_)));
     // An unauthenticated peer gets only a few small frames.
     assert!(peer.got <= 4096);
     let mut peer = ScriptedPeer {
@@ -88,7 +89,7 @@ fn handshake_fails(bytes: &[u8]) {
         got: 0,
     };
     let outcome = handshake::dial(&mut peer, us(), Class::Messages, "secret", ALL).now_or_never();
-    assert!(matches!(outcome, Some(Err(_))));
+    assert_matches!(outcome, Some(Err(_)));
     assert!(peer.got <= 4096);
 }
 

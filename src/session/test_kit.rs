@@ -1,5 +1,6 @@
 //! Helpers for the session tests: packet builders, and a rig that drives a machine.
 
+use std::assert_matches;
 use std::cell::Cell;
 use std::sync::Arc;
 
@@ -368,9 +369,7 @@ impl Rig {
         let mut rig = Self::new(settings);
         rig.connect(connect);
         let effects = rig.register(Ok(registered));
-        assert!(
-            matches!(&effects[..], [Effect::Send(Packet::Connack(c))] if c.reason_code == ReasonCode::Success)
-        );
+        assert_matches!(&effects[..], [Effect::Send(Packet::Connack(c))] if c.reason_code == ReasonCode::Success);
         rig
     }
 

@@ -1,5 +1,6 @@
 //! Tests of the public storage API in both modes, and of damage detection.
 
+use std::assert_matches;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -175,10 +176,10 @@ fn cluster_id_and_bootstrap_vote_are_kept_and_the_cluster_id_cannot_change() {
         (Some("c1"), Some("node-0"))
     );
     storage.set_cluster_id("c1", true).unwrap();
-    assert!(matches!(
+    assert_matches!(
         storage.set_cluster_id("c2", true),
         Err(StorageError::WrongOwner { .. })
-    ));
+    );
     storage.set_bootstrap_vote(None).unwrap();
     drop(storage);
     assert_eq!(open(dir.path()).identity().promised_to, None);
@@ -243,10 +244,10 @@ fn the_stored_shard_count_applies_unless_one_is_configured() {
     );
     all_groups.set_cluster_id("c", true).unwrap();
     drop(all_groups);
-    assert!(matches!(
+    assert_matches!(
         open(ShardCount::Exactly(2)),
         Err(StorageError::WrongOwner { .. })
-    ));
+    );
 }
 
 #[test]
@@ -307,18 +308,12 @@ fn handles_that_outlive_the_storage_refuse_everything_and_do_not_hold_the_direct
     let state = storage.state(1).unwrap();
     log.append(entries(0..2), ignore()).unwrap();
     drop(storage);
-    assert!(matches!(
+    assert_matches!(
         log.append(entries(2..3), ignore()),
         Err(StorageError::Poisoned(_))
-    ));
-    assert!(matches!(
-        log.save_vote(Bytes::new()),
-        Err(StorageError::Poisoned(_))
-    ));
-    assert!(matches!(
-        state.write(vec![], vec![]),
-        Err(StorageError::Poisoned(_))
-    ));
+    );
+    assert_matches!(log.save_vote(Bytes::new()), Err(StorageError::Poisoned(_)));
+    assert_matches!(state.write(vec![], vec![]), Err(StorageError::Poisoned(_)));
     assert_eq!(all(&open(dir.path()).log(1).unwrap()), entries(0..2));
 }
 

@@ -1,5 +1,7 @@
 //! A service that hangs or fails.
 
+use std::assert_matches;
+
 use troupemq_mqtt::QoS::{AtLeastOnce, ExactlyOnce};
 use troupemq_mqtt::ReasonCode::{
     KeepAliveTimeout, NotAuthorized, ServerUnavailable, SessionTakenOver, Success, UnspecifiedError,
@@ -100,10 +102,7 @@ async fn a_failing_service_allows_nothing_and_loses_no_acknowledged_message() {
             .await
             .unwrap()
             .unwrap();
-        assert!(matches!(
-            client.acknowledgement(id).await,
-            Err(Gone::Closed(_))
-        ));
+        assert_matches!(client.acknowledgement(id).await, Err(Gone::Closed(_)));
 
         backend.topics.respond(by_first_level);
         let mut client = Client::try_resume(node.mqtt(), &sender, client.into_session())

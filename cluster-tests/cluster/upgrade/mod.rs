@@ -9,6 +9,7 @@ mod upgrade_records;
 mod upgrade_services;
 mod workers;
 
+use std::assert_matches;
 use std::collections::HashSet;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -144,20 +145,14 @@ async fn fill_second_half(trio: &Trio) {
         .send(&Packet::Pubrec(PublishAck::new(id, ReasonCode::Success)))
         .await
         .unwrap();
-    assert!(matches!(
-        released.next_packet(SOON).await,
-        Ok(Packet::Pubrel(_))
-    ));
+    assert_matches!(released.next_packet(SOON).await, Ok(Packet::Pubrel(_)));
     // Received from the client up to PUBREC; it has sent no PUBREL.
     let mut sender = Client::connect(trio.mqtt(0), &lasting("sender")).await;
     sender
         .start_publish(publish("kept/once", b"once", QoS::ExactlyOnce))
         .await
         .unwrap();
-    assert!(matches!(
-        sender.next_packet(SOON).await,
-        Ok(Packet::Pubrec(_))
-    ));
+    assert_matches!(sender.next_packet(SOON).await, Ok(Packet::Pubrec(_)));
     // A Will that waits.
     let mortal = Client::connect(
         trio.mqtt(1),
@@ -263,18 +258,12 @@ async fn served(trio: &Trio) {
         })))
         .await
         .unwrap();
-    assert!(matches!(
-        sender.next_packet(SOON).await,
-        Ok(Packet::Pubrec(_))
-    ));
+    assert_matches!(sender.next_packet(SOON).await, Ok(Packet::Pubrec(_)));
     sender
         .send(&Packet::Pubrel(PublishAck::new(id, ReasonCode::Success)))
         .await
         .unwrap();
-    assert!(matches!(
-        sender.next_packet(SOON).await,
-        Ok(Packet::Pubcomp(_))
-    ));
+    assert_matches!(sender.next_packet(SOON).await, Ok(Packet::Pubcomp(_)));
     let mut keeper = Client::connect(trio.mqtt(0), &lasting("keeper")).await;
     keeper.nothing().await;
     keeper.disconnect().await;

@@ -1,5 +1,7 @@
 //! Tests of CONNECT packets that the broker must refuse.
 
+use std::assert_matches;
+
 use troupemq_mqtt::{Packet, ProtocolVersion, ReasonCode};
 
 use crate::harness::SOON;
@@ -76,9 +78,7 @@ async fn a_will_without_its_flag_is_refused() {
             .send_bytes(&connect(version, 0b0000_0110, &payload))
             .await
             .expect("sent");
-        assert!(
-            matches!(client.next_packet(SOON).await, Ok(Packet::Connack(connack)) if connack.reason_code == ReasonCode::Success)
-        );
+        assert_matches!(client.next_packet(SOON).await, Ok(Packet::Connack(connack)) if connack.reason_code == ReasonCode::Success);
         for (flags, payload) in [
             (0b0000_0010, &payload),
             (0b0000_1010, &payload),
@@ -128,8 +128,6 @@ async fn a_refused_client_id_gets_a_connack_and_is_closed() {
             .send_bytes(&connect(version, 2, &text(&longest)))
             .await
             .expect("sent");
-        assert!(
-            matches!(client.next_packet(SOON).await, Ok(Packet::Connack(connack)) if connack.reason_code == ReasonCode::Success)
-        );
+        assert_matches!(client.next_packet(SOON).await, Ok(Packet::Connack(connack)) if connack.reason_code == ReasonCode::Success);
     }
 }

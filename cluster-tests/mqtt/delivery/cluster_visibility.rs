@@ -4,6 +4,7 @@
 //! - after PUBACK, a retained message is found on any node;
 //! - a client's last packets on one connection take effect before its next connection.
 
+use std::assert_matches;
 use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
@@ -253,7 +254,7 @@ async fn a_retained_qos_2_message_of_a_persistent_session_is_found_on_every_node
             };
             publisher.start_publish(packet).await.expect("sent");
             let answer = publisher.next_packet(SOON).await;
-            assert!(matches!(answer, Ok(Packet::Pubrec(_))), "{answer:?}");
+            assert_matches!(answer, Ok(Packet::Pubrec(_)));
         }
         let [a, b, c] = &mut late[..] else {
             panic!("three nodes")
@@ -485,14 +486,8 @@ async fn a_subscribe_behind_a_pending_unsubscribe_or_with_other_options_is_store
         .send_bytes(b"\xa2\x06\x01\x01\x00\x00\x01t\x82\x07\x01\x02\x00\x00\x01t\x00")
         .await
         .unwrap();
-    assert!(matches!(
-        subscriber.next_packet(SOON).await,
-        Ok(Packet::Unsuback(_))
-    ));
-    assert!(matches!(
-        subscriber.next_packet(SOON).await,
-        Ok(Packet::Suback(_))
-    ));
+    assert_matches!(subscriber.next_packet(SOON).await, Ok(Packet::Unsuback(_)));
+    assert_matches!(subscriber.next_packet(SOON).await, Ok(Packet::Suback(_)));
     assert_eq!(
         publisher.publish("t", b"", QoS::AtLeastOnce).await,
         ReasonCode::Success

@@ -1,5 +1,7 @@
 //! A resumed session gets its first window before the answer to any later packet.
 
+use std::assert_matches;
+
 use troupemq_mqtt::QoS::{AtLeastOnce, AtMostOnce};
 use troupemq_mqtt::{Packet, codec};
 
@@ -58,20 +60,14 @@ async fn a_ping_behind_the_connect_is_answered_after_a_whole_window_from_disk() 
     }
     let mut valve = Client::raw(node.mqtt(), options.version()).await.unwrap();
     valve.send_bytes(&bytes).await.unwrap();
-    assert!(matches!(
-        valve.next_packet(SOON).await,
-        Ok(Packet::Connack(_))
-    ));
+    assert_matches!(valve.next_packet(SOON).await, Ok(Packet::Connack(_)));
     for number in 0..WINDOW {
         assert!(
             matches!(valve.next_packet(SOON).await, Ok(Packet::Publish(_))),
             "message {number}"
         );
     }
-    assert!(matches!(
-        valve.next_packet(SOON).await,
-        Ok(Packet::Pingresp)
-    ));
+    assert_matches!(valve.next_packet(SOON).await, Ok(Packet::Pingresp));
 }
 
 #[tokio::test]

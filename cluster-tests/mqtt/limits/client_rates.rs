@@ -1,5 +1,6 @@
 //! `<client-rate-limits>`.
 
+use std::assert_matches;
 use std::time::{Duration, Instant};
 
 use troupemq_mqtt::Packet;
@@ -50,10 +51,7 @@ async fn a_ping_behind_a_backlog_is_answered_at_once_and_only_once() {
         .await
         .unwrap();
     expect(&mut subscriber, 0..61).await;
-    assert!(matches!(
-        fast.next_packet(SOON).await,
-        Ok(Packet::Puback(_))
-    ));
+    assert_matches!(fast.next_packet(SOON).await, Ok(Packet::Puback(_)));
 
     // These take 100 s, far longer than a ping may.
     flood(&mut fast, 5_000, AtMostOnce).await;

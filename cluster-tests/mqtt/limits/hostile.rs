@@ -1,6 +1,7 @@
 //! Tests with misbehaving clients. Each may lose its own connection and use a bounded amount of
 //! memory, while other clients are still served.
 
+use std::assert_matches;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
@@ -329,10 +330,7 @@ async fn a_publisher_that_never_reads_its_acknowledgements_is_not_read() {
         // Once the client reads again, it is served again.
         let mut answers = 0;
         while answers < 1000 {
-            assert!(matches!(
-                client.next_packet(SOON).await,
-                Ok(Packet::Puback(_))
-            ));
+            assert_matches!(client.next_packet(SOON).await, Ok(Packet::Puback(_)));
             answers += 1;
         }
     };
@@ -618,10 +616,7 @@ async fn connections_that_never_connect_are_in_no_count() {
         let refused = Client::raw(node.mqtt(), ProtocolVersion::V5).await;
         let mut client = refused.expect("connected");
         client.send_bytes(&[0xC0, 0x00]).await.expect("sent");
-        assert!(matches!(
-            client.next_packet(SOON).await,
-            Err(Gone::Closed(_))
-        ));
+        assert_matches!(client.next_packet(SOON).await, Err(Gone::Closed(_)));
     }
     assert_eq!(counts(&node), (0.0, OFFLINE as f64, OFFLINE as f64));
 }

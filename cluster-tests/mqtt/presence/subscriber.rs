@@ -1,5 +1,6 @@
 //! An MQTT subscriber of presence that keeps a table.
 
+use std::assert_matches;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -41,10 +42,7 @@ pub async fn subscribe_together(client: &mut Client, filters: &[(&str, QoS)]) {
         .await
         .expect("the connection is open");
     let answer = client.answer(packet_id).await;
-    assert!(
-        matches!(&answer, Ok(Packet::Suback(suback)) if !suback.reason_codes.iter().any(|code| code.is_error())),
-        "{answer:?}"
-    );
+    assert_matches!(&answer, Ok(Packet::Suback(suback)) if !suback.reason_codes.iter().any(|code| code.is_error()));
 }
 
 /// The messages before the next `$presence-sync`, which must give their number, and that message.

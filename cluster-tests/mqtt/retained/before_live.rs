@@ -1,5 +1,6 @@
 //! A new subscription gets its retained messages before its live ones.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use troupemq_mqtt::Packet;
@@ -116,14 +117,10 @@ async fn a_client_that_acknowledges_no_retained_message_still_gets_live_messages
     let mut subscriber =
         Client::connect(node.mqtt(), &Options::v5("subscriber").receive_maximum(1)).await;
     subscriber.subscribe("home/#", AtLeastOnce).await;
-    assert!(
-        matches!(subscriber.next_packet(SOON).await, Ok(Packet::Publish(first)) if first.retain)
-    );
+    assert_matches!(subscriber.next_packet(SOON).await, Ok(Packet::Publish(first)) if first.retain);
     meter
         .start_publish(publish("home/live", b"1", AtMostOnce))
         .await
         .unwrap();
-    assert!(
-        matches!(subscriber.next_packet(SOON).await, Ok(Packet::Publish(live)) if live.topic == "home/live")
-    );
+    assert_matches!(subscriber.next_packet(SOON).await, Ok(Packet::Publish(live)) if live.topic == "home/live");
 }

@@ -1,5 +1,7 @@
 //! Cases for takeover and for the state of resumed sessions.
 
+use std::assert_matches;
+
 use troupemq_mqtt::{Packet, ProtocolVersion, QoS, ReasonCode};
 
 use crate::harness::SOON;
@@ -30,9 +32,7 @@ async fn unknown_packet_identifiers_after_a_crash_do_not_close_the_connection() 
             ids.push(client.message().await.packet_id.expect("QoS 2").get());
         }
         send_ack(&mut client, Packet::Pubrec, ids[0]).await;
-        assert!(
-            matches!(client.next_packet(SOON).await, Ok(Packet::Pubrel(ack)) if ack.packet_id.get() == ids[0])
-        );
+        assert_matches!(client.next_packet(SOON).await, Ok(Packet::Pubrel(ack)) if ack.packet_id.get() == ids[0]);
 
         node.kill();
         node.start();
@@ -82,9 +82,7 @@ async fn unknown_packet_identifiers_after_a_crash_do_not_close_the_connection() 
         // The exchanges still complete.
         send_ack(&mut client, Packet::Pubcomp, ids[0]).await;
         send_ack(&mut client, Packet::Pubrec, ids[1]).await;
-        assert!(
-            matches!(client.next_packet(SOON).await, Ok(Packet::Pubrel(ack)) if ack.packet_id.get() == ids[1])
-        );
+        assert_matches!(client.next_packet(SOON).await, Ok(Packet::Pubrel(ack)) if ack.packet_id.get() == ids[1]);
         send_ack(&mut client, Packet::Pubcomp, ids[1]).await;
         client.ping().await;
         client.disconnect().await;

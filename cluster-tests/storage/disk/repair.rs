@@ -1,6 +1,7 @@
 //! Tests of damaged messages in segments: a peer's copy repairs them, and without one only they are
 //! given up.
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 use std::fs;
 use std::io::Read;
@@ -393,12 +394,8 @@ async fn a_qos_2_message_that_is_given_up_gets_a_pubrel_only_if_it_was_sent() {
     node.start();
 
     let mut client = Client::connect(node.mqtt(), &consumer("once")).await;
-    assert!(
-        matches!(client.next_packet(SOON).await, Ok(Packet::Pubrel(release)) if Some(release.packet_id) == sent.packet_id)
-    );
-    assert!(
-        matches!(client.next_packet(SOON).await, Ok(Packet::Publish(next)) if next.payload == payload(3, SMALL))
-    );
+    assert_matches!(client.next_packet(SOON).await, Ok(Packet::Pubrel(release)) if Some(release.packet_id) == sent.packet_id);
+    assert_matches!(client.next_packet(SOON).await, Ok(Packet::Publish(next)) if next.payload == payload(3, SMALL));
 }
 
 #[tokio::test]

@@ -180,18 +180,20 @@ async fn fetch_without_room_for_a_copy(shards: u16) -> Option<usize> {
 }
 
 mod cluster {
+    use std::assert_matches;
+
     use super::*;
 
     #[tokio::test(flavor = "multi_thread")]
     async fn one_shard_delivers_a_file_that_has_no_room_for_a_copy() {
         let served = fetch_without_room_for_a_copy(1).await;
-        assert!(matches!(served, None | Some(9)), "{served:?}");
+        assert_matches!(served, None | Some(9));
     }
 
     #[tokio::test(flavor = "multi_thread")]
     async fn a_shard_that_has_no_room_for_its_copy_reports_the_file_as_dropped() {
         let served = fetch_without_room_for_a_copy(3).await;
-        assert!(matches!(served, None | Some(1..9)), "{served:?}");
+        assert_matches!(served, None | Some(1..9));
     }
 
     #[tokio::test(flavor = "multi_thread")]

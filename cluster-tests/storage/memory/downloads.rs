@@ -1,5 +1,6 @@
 //! Slow downloads take little memory, and delay no other queue.
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 use std::time::Instant;
 
@@ -233,10 +234,7 @@ async fn a_client_whose_download_is_deleted_is_disconnected_and_gets_later_messa
     wait::until("the message is deleted", SOON, || {
         (of_all_shards(&node, "stored_bytes") < 1_000_000).then_some(())
     });
-    assert!(matches!(
-        device.try_message(SOON).await,
-        Err(Gone::Closed(_))
-    ));
+    assert_matches!(device.try_message(SOON).await, Err(Gone::Closed(_)));
     send(&mut connect(&node, "source").await, "file", b"later").await;
     assert_eq!(connect(&node, "device").await.text().await, "later");
 }

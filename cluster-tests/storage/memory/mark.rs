@@ -1,5 +1,6 @@
 //! What one node refuses at and beyond its memory mark, and what keeps working.
 
+use std::assert_matches;
 use std::net::SocketAddr;
 
 use troupemq_mqtt::Packet;
@@ -115,10 +116,7 @@ async fn the_mark_refuses_new_items_with_their_cause_and_one_setting_moves_it() 
     assert!(connect(node.mqtt(), &new).await.is_none());
     let new_v3 = Options::v3("new").persistent();
     let refused = Client::try_connect(node.mqtt(), &new_v3).await.err();
-    assert!(
-        matches!(&refused, Some(ConnectError::Refused(it)) if it.reason_code == ServerUnavailable),
-        "{refused:?}"
-    );
+    assert_matches!(&refused, Some(ConnectError::Refused(it)) if it.reason_code == ServerUnavailable);
     let mut retained = publish("more", b"1", AtLeastOnce);
     retained.retain = true;
     publisher.start_publish(retained).await.unwrap();

@@ -1,5 +1,6 @@
 //! Tests of nodes that join, move, lose their disk and leave.
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -555,10 +556,7 @@ async fn a_node_that_leaves_is_in_no_group_and_its_directory_records_that() {
     gone.cluster.shutdown().await;
     drop(gone);
     let refused = plan.open(2).await.map(drop);
-    assert!(
-        matches!(refused, Err(StorageError::Left { .. })),
-        "{refused:?}"
-    );
+    assert_matches!(refused, Err(StorageError::Left { .. }));
 
     // With an empty directory it joins anew.
     plan.wipe(2).await;
@@ -617,10 +615,7 @@ async fn a_node_needed_for_a_majority_cannot_leave() {
     nodes[0].ready().await;
     nodes[1].ready().await;
     let refused = nodes[0].cluster.leave(|_| {}).await;
-    assert!(
-        matches!(&refused, Err(LeaveError::Majority { .. })),
-        "{refused:?}"
-    );
+    assert_matches!(&refused, Err(LeaveError::Majority { .. }));
     assert!(nodes[0].cluster.is_ready(), "a refusal changes nothing");
     assert_eq!(
         nodes[1].cluster.remove_member(dead_id, |_| {}).await,
@@ -647,10 +642,7 @@ async fn removing_a_dead_node_without_a_majority_reports_the_missing_voters() {
     nodes.truncate(1);
     nodes[0].cluster.minority().await;
     let refused = nodes[0].cluster.remove_member(dead_id, |_| {}).await;
-    assert!(
-        matches!(&refused, Err(RemoveError::Timeout(missing)) if missing.contains("1 of 3 voters")),
-        "{refused:?}"
-    );
+    assert_matches!(&refused, Err(RemoveError::Timeout(missing)) if missing.contains("1 of 3 voters"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,5 +1,6 @@
 //! Tests of the commands that shard leaders submit on their own, and their effect on sessions.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -49,7 +50,7 @@ async fn connect(node: &TestNode, client: &str, expiry_s: u32) -> ConnectionRef 
         .cluster
         .submit(ShardId::of(client, SHARDS), command)
         .await;
-    assert!(matches!(outcome, Ok(Outcome::Connected(_))), "{outcome:?}");
+    assert_matches!(outcome, Ok(Outcome::Connected(_)));
     connection
 }
 

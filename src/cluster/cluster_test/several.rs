@@ -1,5 +1,6 @@
 //! Tests of replication and failover in a cluster of several nodes.
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -153,7 +154,7 @@ async fn a_deposed_successor_is_replaced_without_an_election_timeout() {
         ..Election::new(vote, Some(LogId::new(vote.leader_id, 1)))
     };
     let response = follower.execute(dead, Request::Vote(election)).await;
-    assert!(matches!(response, Response::Vote(it) if it.vote_granted));
+    assert_matches!(response, Response::Vote(it) if it.vote_granted);
 
     let leads_again = |node| group(node).view().leads && group(node).view().term > term;
     wait_for("second successor", || (0..2).any(leads_again), views).await;
@@ -355,9 +356,7 @@ async fn messages_reach_the_peer_in_order() {
     let messages = nodes[1].hooks.messages.lock();
     for (expected, (from, message)) in messages.iter().enumerate() {
         assert_eq!(*from, nodes[0].cluster.node());
-        assert!(
-            matches!(message, PeerMessage::DispatchDone { entries, .. } if entries[0].0 == expected as u64)
-        );
+        assert_matches!(message, PeerMessage::DispatchDone { entries, .. } if entries[0].0 == expected as u64);
     }
 }
 

@@ -327,6 +327,8 @@ fn verify(secret: &str, role: &str, transcript: &[u8], mac: &[u8; 32]) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::protocol::version::VERSION_MAX;
 
@@ -388,21 +390,15 @@ mod tests {
     #[tokio::test]
     async fn another_secret_is_refused_with_the_reason_on_both_sides() {
         let (dialer, acceptor) = exchange("s", "t", Ok(())).await;
-        assert!(matches!(
-            dialer,
-            Err(HandshakeError::RefusedByPeer(Refusal::Secret))
-        ));
-        assert!(matches!(
-            acceptor,
-            Err(HandshakeError::Refused(Refusal::Secret))
-        ));
+        assert_matches!(dialer, Err(HandshakeError::RefusedByPeer(Refusal::Secret)));
+        assert_matches!(acceptor, Err(HandshakeError::Refused(Refusal::Secret)));
     }
 
     #[tokio::test]
     async fn a_refusal_of_the_acceptor_reaches_the_dialer() {
         let clash = Refusal::NameClash { name: "a".into() };
         let (dialer, _) = exchange("s", "s", Err(clash.clone())).await;
-        assert!(matches!(dialer, Err(HandshakeError::RefusedByPeer(reason)) if reason == clash));
+        assert_matches!(dialer, Err(HandshakeError::RefusedByPeer(reason)) if reason == clash);
     }
 
     #[tokio::test]
@@ -423,10 +419,7 @@ mod tests {
         };
         let (dialer, ()) =
             tokio::join!(dial(&mut a, who("a"), Class::Consensus, "s", ALL), impostor);
-        assert!(matches!(
-            dialer,
-            Err(HandshakeError::Refused(Refusal::Secret))
-        ));
+        assert_matches!(dialer, Err(HandshakeError::Refused(Refusal::Secret)));
     }
 
     #[test]
@@ -508,18 +501,18 @@ mod tests {
             assert_eq!(dialed.as_ref().ok().map(|who| who.version), common);
             assert_eq!(accepted.as_ref().ok().map(|(who, _)| who.version), common);
             if common.is_none() {
-                assert!(matches!(
+                assert_matches!(
                     dialed,
                     Err(HandshakeError::RefusedByPeer(Refusal::Version {
                         ours_min: NEW,
                         theirs_max: OLD,
                         ..
                     }))
-                ));
-                assert!(matches!(
+                );
+                assert_matches!(
                     accepted,
                     Err(HandshakeError::Refused(Refusal::Version { .. }))
-                ));
+                );
             }
         }
     }

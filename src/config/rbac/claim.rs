@@ -118,6 +118,8 @@ fn word<T: Copy>(
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use serde_json::json;
 
     use super::super::{Activity, Retain, Share};
@@ -141,7 +143,7 @@ mod tests {
             group: None,
         };
         assert_eq!(all[0], default);
-        assert!(matches!(all[1].topic, Template::Pieces(_)));
+        assert_matches!(all[1].topic, Template::Pieces(_));
         assert_eq!(
             (all[1].activity, all[1].qos, all[1].retain),
             (Activity::Publish, [true, true, false], Retain::NotRetained)

@@ -1,5 +1,7 @@
 //! Fuzzes the decoder that repairs the packets of a remote broker.
 
+use std::assert_matches;
+
 use bytes::{Bytes, BytesMut};
 use troupemq_mqtt::{Packet, ProtocolVersion, QoS, codec};
 
@@ -20,10 +22,7 @@ pub fn bridge_packet(data: &[u8]) {
         let mut bytes = BytesMut::new();
         codec::encode(&repaired, version, &mut bytes);
         let again = first_packet(&bytes, version);
-        assert!(
-            matches!(&again, Some(Decoded::Packet(packet)) if *packet == repaired),
-            "{again:?}"
-        );
+        assert_matches!(&again, Some(Decoded::Packet(packet)) if *packet == repaired);
     }
 }
 

@@ -165,6 +165,8 @@ impl Fields {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn decoded(first_byte: u8, body: &[u8]) -> Decoded {
@@ -238,9 +240,7 @@ mod tests {
             (0xfe, ReasonCode::UnspecifiedError),
             (1, ReasonCode::Success),
         ] {
-            assert!(
-                matches!(decoded(0x40, &[0, 5, byte]), Decoded::Packet(Packet::Puback(ack)) if ack.reason_code == code)
-            );
+            assert_matches!(decoded(0x40, &[0, 5, byte]), Decoded::Packet(Packet::Puback(ack)) if ack.reason_code == code);
         }
     }
 }

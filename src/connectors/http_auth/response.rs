@@ -75,6 +75,8 @@ fn form_members(body: &[u8]) -> Result<Map<String, Value>, String> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn reply(status: u16, is_form: bool, body: &str) -> Result<Reply, String> {
@@ -101,9 +103,7 @@ mod tests {
             assert_eq!(reply(status, false, body), Ok(Reply::Rejected));
         }
         assert_eq!(reply(200, true, "result=ignore\n"), Ok(Reply::Ignore));
-        assert!(
-            matches!(reply(200, true, "a=b%20c&result=allow"), Ok(Reply::Allow(members)) if members["a"] == "b c")
-        );
+        assert_matches!(reply(200, true, "a=b%20c&result=allow"), Ok(Reply::Allow(members)) if members["a"] == "b c");
     }
 
     #[test]

@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use super::*;
 use crate::backpressure::{Reading, fraction};
 
@@ -215,8 +217,8 @@ fn a_receiver_is_released_when_its_queue_is_unreadable_for_10_s() {
         ..
     } = Receiver::auto();
     let now = now + Duration::from_secs(10);
-    assert!(matches!(monitor.on_failure(now - STEP), Failure::Retry(_)));
-    assert!(matches!(monitor.on_failure(now), Failure::GiveUp(_)));
+    assert_matches!(monitor.on_failure(now - STEP), Failure::Retry(_));
+    assert_matches!(monitor.on_failure(now), Failure::GiveUp(_));
     let plan = monitor.plan(request);
     assert_eq!(
         monitor

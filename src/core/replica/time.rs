@@ -97,6 +97,8 @@ impl Command {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::replica::event::Position;
     use crate::replica::testing::{
@@ -155,9 +157,7 @@ mod tests {
             let Some(Event::Outbox { event, .. }) = events.pop() else {
                 panic!("no report")
             };
-            assert!(
-                matches!(&*event, OutboxEvent::Expired(expired) if expired.at_ms == wall_ms + 60_000)
-            );
+            assert_matches!(&*event, OutboxEvent::Expired(expired) if expired.at_ms == wall_ms + 60_000);
             assert_eq!(
                 bench
                     .state

@@ -153,6 +153,7 @@ impl<'a, T> Iterator for Iter<'a, T> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::collections::BTreeSet;
 
     use super::*;
@@ -173,7 +174,7 @@ mod tests {
             assert_eq!(set.insert(n), Some(n));
             assert_eq!(set.len(), n as usize + 1);
         }
-        assert!(matches!(set, SmallSet::Many(_)));
+        assert_matches!(set, SmallSet::Many(_));
         assert_eq!(sorted(&set), (0..100).collect::<Vec<_>>());
         for n in 0..100_u32 {
             assert_eq!(set.get(&n), Some(&n));
@@ -188,10 +189,10 @@ mod tests {
     fn a_set_that_shrank_is_a_vector_again() {
         let mut set = SmallSet::default();
         assert!((0..33).all(|n| set.insert(n).is_none()));
-        assert!(matches!(set, SmallSet::Many(_)));
+        assert_matches!(set, SmallSet::Many(_));
         assert!((0..17).all(|n| set.remove(&n).is_some()));
-        assert!(matches!(set, SmallSet::Few(_)));
+        assert_matches!(set, SmallSet::Few(_));
         assert!((17..32).all(|n| set.remove(&n).is_some()));
-        assert!(matches!(set, SmallSet::One(32)));
+        assert_matches!(set, SmallSet::One(32));
     }
 }

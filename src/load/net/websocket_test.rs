@@ -1,5 +1,6 @@
 //! Tests of the WebSocket adapter against a server that reads and writes raw frames.
 
+use std::assert_matches;
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -208,9 +209,7 @@ async fn at_most_one_frame_is_buffered_for_a_server_that_does_not_read() {
     let (mut client, _server) = connected().await;
     let bytes = vec![0; OPTIONS.frame_bytes_max];
     let cx = &mut Context::from_waker(std::task::Waker::noop());
-    assert!(
-        matches!(Pin::new(&mut client).poll_write(cx, &bytes), Poll::Ready(Ok(count)) if count == bytes.len())
-    );
+    assert_matches!(Pin::new(&mut client).poll_write(cx, &bytes), Poll::Ready(Ok(count)) if count == bytes.len());
     assert!(
         Pin::new(&mut client).poll_write(cx, &bytes).is_pending()
             && Pin::new(&mut client).poll_flush(cx).is_pending()

@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use super::*;
 
 #[test]
@@ -136,7 +138,7 @@ fn a_packet_that_is_not_as_long_as_its_frame_is_refused() {
             Bytes::copy_from_slice(bytes),
             Some(ProtocolVersion::V5),
         );
-        assert!(matches!(result, Err(DecodeError::Malformed(_))));
+        assert_matches!(result, Err(DecodeError::Malformed(_)));
     }
     let absurd = Frame {
         first_byte: 0xC0,

@@ -1,5 +1,7 @@
 //! Byte tables for MQTT 3.1 and 3.1.1.
 
+use std::assert_matches;
+
 use DecodeError::{Code, Malformed, Protocol};
 use bytes::Bytes;
 
@@ -91,9 +93,7 @@ fn the_bridge_bit_is_read_and_written_in_mqtt_3_only() {
     ] {
         let bytes = packet(0x10, &[start, b"\x02\0\x3C\0\x01c"].concat());
         let decoded = read(&bytes, None).unwrap();
-        assert!(
-            matches!(&decoded, Packet::Connect(connect) if connect.protocol == version && connect.is_bridge())
-        );
+        assert_matches!(&decoded, Packet::Connect(connect) if connect.protocol == version && connect.is_bridge());
         assert_eq!(connect_version(&bytes), Some(version));
         let mut written = BytesMut::new();
         encode(&decoded, version, &mut written);

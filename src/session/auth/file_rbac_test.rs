@@ -1,5 +1,6 @@
 //! Tests of File RBAC login: passwords, SCRAM, listeners and certificates.
 
+use std::assert_matches;
 use std::collections::HashMap;
 use std::num::NonZeroU32;
 
@@ -194,16 +195,13 @@ fn scram_is_served_where_a_user_has_keys_and_its_users_keep_to_their_roles() {
             "{user}: {answer:?}"
         );
     }
-    assert!(matches!(
+    assert_matches!(
         rbac.begin(&first("SCRAM-SHA-512", "carol"), &String::new),
         Answer::Pass
-    ));
+    );
     let chain = Arc::new(Chain::new(vec![Box::new(rbac.clone())], true));
     let answer = chain.begin(&Arc::new(first("SCRAM-SHA-512", "carol")), String::new);
-    assert!(
-        matches!(answer, Answer::Decided(Verdict::Refuse(Refusal::METHOD))),
-        "{answer:?}"
-    );
+    assert_matches!(answer, Answer::Decided(Verdict::Refuse(Refusal::METHOD)));
     let carol = ScramUsers {
         rbac: rbac.clone(),
         client_id: "client".into(),

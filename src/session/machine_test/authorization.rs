@@ -1,5 +1,6 @@
 //! Tests of a connection that asks an authorization service, and of `on-denied-publish`.
 
+use std::assert_matches;
 use std::sync::Arc;
 
 use crate::auth::Principal;
@@ -356,9 +357,7 @@ fn with_refuse_a_denied_message_or_will_leaves_the_connection_open() {
             },
             nothing,
         );
-        assert!(
-            matches!(&effects[..], [crate::Effect::Register(registration)] if registration.will.is_none())
-        );
+        assert_matches!(&effects[..], [crate::Effect::Register(registration)] if registration.will.is_none());
         rig.register(Ok(Registered::default()));
         assert!(rig.publish(publish("t", Q0, 0)).is_empty());
         assert_eq!(

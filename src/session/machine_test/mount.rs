@@ -1,5 +1,6 @@
 //! Tests of a connection with a mount point, and of `$queue/`.
 
+use std::assert_matches;
 use std::sync::Arc;
 
 use bytes::BytesMut;
@@ -154,10 +155,10 @@ fn limits_and_permissions_apply_to_the_topic_as_written() {
 #[test]
 fn a_name_that_the_prefix_makes_too_long_is_refused() {
     let long = "t".repeat(65_534);
-    assert!(matches!(
+    assert_matches!(
         client().publish(publish(&long[1..], Q1, 1))[..],
         [Effect::Publish { .. }]
-    ));
+    );
     assert_eq!(
         briefs(&client().publish(publish(&long, Q1, 1))),
         ["PUBACK 1 90"]
@@ -319,9 +320,7 @@ fn re_authentication_has_the_own_id_and_cannot_change_the_prefix() {
             reason_code: ReasonCode::ReAuthenticate,
             properties,
         })));
-        assert!(
-            matches!(&effects[..], [Effect::Authenticate(input)] if input.client_id == "client")
-        );
+        assert_matches!(&effects[..], [Effect::Authenticate(input)] if input.client_id == "client");
         assert_eq!(
             briefs(&rig.authenticated(Verdict::Accept {
                 principal: Arc::new(tenant(prefix)),

@@ -1,5 +1,6 @@
 //! Tests of the client's Maximum Packet Size and Request Problem Information.
 
+use std::assert_matches;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -121,10 +122,7 @@ fn mqtt_3_has_no_maximum_packet_size() {
         }),
         ..delivery(Q0, Source::Local)
     };
-    assert!(matches!(
-        Rig::of(V3).deliver(delivery).1[..],
-        [Effect::Send(_)]
-    ));
+    assert_matches!(Rig::of(V3).deliver(delivery).1[..], [Effect::Send(_)]);
 }
 
 #[test]

@@ -273,6 +273,8 @@ impl IdentityFile {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn stored() -> Stored {
@@ -411,13 +413,13 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let file = IdentityFile::in_directory(dir.path());
         fs::write(file.path(), "troupemq-data 9 00000000\nwhatever").unwrap();
-        assert!(matches!(
+        assert_matches!(
             file.read(),
             Err(StorageError::NewerFormat {
                 found: 9,
                 known: FORMAT_VERSION,
                 ..
             })
-        ));
+        );
     }
 }

@@ -1,5 +1,6 @@
 //! Tests of the offline check on intact and damaged directories.
 
+use std::assert_matches;
 use std::fs;
 
 use bytes::Bytes;
@@ -161,7 +162,7 @@ fn each_unreadable_batch_of_the_journal_is_listed_and_the_other_records_are_chec
         (3, 57),
         "{report:?}"
     );
-    assert!(matches!(&unchecked(&data)[..], [what] if what.contains("unreadable batches")));
+    assert_matches!(&unchecked(&data)[..], [what] if what.contains("unreadable batches"));
     assert!(content(&data) == before, "nothing was written");
 }
 
@@ -181,7 +182,7 @@ fn a_damaged_block_is_listed_with_its_file_although_the_state_cannot_be_opened()
         matches!(&report.damage[..], [_, block] if block.starts_with(&*table.to_string_lossy())),
         "{report:?}"
     );
-    assert!(matches!(&unchecked(&data)[..], [what] if what.contains("of the state")));
+    assert_matches!(&unchecked(&data)[..], [what] if what.contains("of the state"));
 }
 
 #[test]

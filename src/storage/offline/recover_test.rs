@@ -1,5 +1,7 @@
 //! Tests of moving damaged data aside.
 
+use std::assert_matches;
+
 use super::*;
 use crate::{Mode, Storage};
 
@@ -173,21 +175,21 @@ fn the_copy_replaces_a_damaged_identity() {
 fn a_directory_in_use_a_newer_one_and_none_are_refused() {
     let dir = tempfile::tempdir().unwrap();
     let storage = open(dir.path()).unwrap();
-    assert!(matches!(
+    assert_matches!(
         run(dir.path(), IdentityPolicy::Stays, 1),
         Err(StorageError::Locked { .. })
-    ));
+    );
     drop(storage);
     fs::write(dir.path().join("identity"), "troupemq-data 99 00000000\n{}").unwrap();
-    assert!(matches!(
+    assert_matches!(
         run(dir.path(), IdentityPolicy::Stays, 1),
         Err(StorageError::NewerFormat { .. })
-    ));
+    );
     let nowhere = dir.path().join("nowhere");
-    assert!(matches!(
+    assert_matches!(
         run(&nowhere, IdentityPolicy::Stays, 1),
         Err(StorageError::Io { .. })
-    ));
+    );
     assert!(!nowhere.exists());
 }
 

@@ -1,5 +1,7 @@
 //! Tests that damage on disk is detected and located.
 
+use std::assert_matches;
+
 use super::*;
 use crate::file_log::flushed_mark;
 
@@ -295,10 +297,10 @@ fn a_damaged_record_that_is_read_is_reported_with_its_key_and_stops_the_storage(
         let error = read(&state).unwrap_err().to_string();
         assert!(error.contains("is damaged at group 2"), "{error}");
         assert!(storage.stats().poisoned);
-        assert!(matches!(
+        assert_matches!(
             state.write(Vec::new(), vec![2]),
             Err(StorageError::Poisoned(_))
-        ));
+        );
         assert!(
             storage
                 .log(1)

@@ -1,5 +1,6 @@
 //! Tests of log segments, blob files and journal resets.
 
+use std::assert_matches;
 use std::sync::atomic::AtomicBool;
 
 use super::reclaim::noise;
@@ -273,10 +274,10 @@ fn a_failed_background_write_ends_the_wait_and_stops_the_storage() {
             fs::remove_dir_all(keyspace.join("tables")).unwrap();
         }
     }
-    assert!(matches!(
+    assert_matches!(
         storage.reclaim(&full_volume()),
         Err(StorageError::Poisoned(_))
-    ));
+    );
     assert!(storage.flush_idle_memtables().is_err() && storage.stats().poisoned);
     assert!(storage.failure().unwrap().contains("start the node again"));
 }

@@ -1,5 +1,7 @@
 //! Tests of the Raft log store.
 
+use std::assert_matches;
+
 use super::*;
 
 #[test]
@@ -330,10 +332,7 @@ fn a_failed_write_stops_everything_with_its_reason() {
         state.write(vec![], vec![]),
         state.flush(),
     ] {
-        assert!(
-            matches!(result, Err(StorageError::Poisoned(_))),
-            "{result:?}"
-        );
+        assert_matches!(result, Err(StorageError::Poisoned(_)));
     }
     drop(storage);
     assert_eq!(all(&open(dir.path()).log(1).unwrap()), entries(0..3));

@@ -1,5 +1,7 @@
 //! Tests of the state store.
 
+use std::assert_matches;
+
 use super::*;
 
 #[test]
@@ -343,19 +345,10 @@ fn a_failed_state_flush_refuses_writes_and_flushed_data_survives_a_restart() {
             .contains("Input/output error")
     );
     assert!(storage.stats().poisoned);
-    assert!(matches!(
-        state.write(vec![], vec![]),
-        Err(StorageError::Poisoned(_))
-    ));
-    assert!(matches!(state.flush(), Err(StorageError::Poisoned(_))));
-    assert!(matches!(
-        state.receive().err().unwrap(),
-        StorageError::Poisoned(_)
-    ));
-    assert!(matches!(
-        log.save_vote(Bytes::new()),
-        Err(StorageError::Poisoned(_))
-    ));
+    assert_matches!(state.write(vec![], vec![]), Err(StorageError::Poisoned(_)));
+    assert_matches!(state.flush(), Err(StorageError::Poisoned(_)));
+    assert_matches!(state.receive().err().unwrap(), StorageError::Poisoned(_));
+    assert_matches!(log.save_vote(Bytes::new()), Err(StorageError::Poisoned(_)));
     // As if the pages of the failed flush were gone.
     drop(storage);
     let storage = open(copies.path());

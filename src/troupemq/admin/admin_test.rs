@@ -1,5 +1,6 @@
 //! Tests of the admin socket with a mock handler.
 
+use std::assert_matches;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::sync::Arc;
@@ -93,9 +94,9 @@ async fn commands_are_answered_with_progress_results_and_errors() {
     let directory = tempfile::tempdir().unwrap();
     let _open = open(directory.path());
     let (status, _) = ask(directory.path(), Command::Status).await;
-    assert!(matches!(status, Ok(Answer::Status(report)) if report.node == "n1"));
+    assert_matches!(status, Ok(Answer::Status(report)) if report.node == "n1");
     let (left, _) = ask(directory.path(), Command::Leave).await;
-    assert!(matches!(left, Err(CallError::Failed(error)) if error == "no majority"));
+    assert_matches!(left, Err(CallError::Failed(error)) if error == "no majority");
     let (forgot, progress_lines) = ask(
         directory.path(),
         Command::Forget {
@@ -103,7 +104,7 @@ async fn commands_are_answered_with_progress_results_and_errors() {
         },
     )
     .await;
-    assert!(matches!(forgot, Ok(Answer::Text(text)) if text == "done"));
+    assert_matches!(forgot, Ok(Answer::Text(text)) if text == "done");
     assert_eq!(progress_lines[0], "forgets n2");
     assert_eq!(progress_lines[1].len(), 4096, "a long line is cut");
     let (moved, _) = ask(
@@ -114,7 +115,7 @@ async fn commands_are_answered_with_progress_results_and_errors() {
         },
     )
     .await;
-    assert!(matches!(moved, Ok(Answer::Text(text)) if text == "None Some(\"meta\")"));
+    assert_matches!(moved, Ok(Answer::Text(text)) if text == "None Some(\"meta\")");
 }
 
 #[tokio::test]

@@ -1,5 +1,6 @@
 //! Tests of the parts that only code inside the process can reach, on a single node in memory.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -205,10 +206,10 @@ fn live_subscribers_get_one_copy_each_and_a_group_shares_its_messages() {
         drop((all, members));
         until(|| client.node().routing.subscription_count() == 0).await;
         assert_eq!(publish(client, "t/3", QoS::AtLeastOnce).await, Ok(false));
-        assert!(matches!(
+        assert_matches!(
             publish(client, "t/+", QoS::AtLeastOnce).await,
             Err(PublishError::Invalid(_))
-        ));
+        );
     });
 }
 

@@ -1,6 +1,7 @@
 //! Fuzzes what a login reads: SCRAM messages, tokens, key sets and the password hashes of other
 //! programs. Each input is read as all of them.
 
+use std::assert_matches;
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
@@ -67,7 +68,7 @@ fn check_scram(data: &[u8]) {
         match waiting.step(Some(&Bytes::copy_from_slice(line))) {
             Answer::Challenge { exchange, .. } if number == 0 => waiting = exchange,
             answer => {
-                assert!(matches!(answer, Answer::Decided(Verdict::Refuse(_))));
+                assert_matches!(answer, Answer::Decided(Verdict::Refuse(_)));
                 return;
             }
         }

@@ -1,5 +1,6 @@
 //! Fuzzes the PROXY protocol header at the start of a connection.
 
+use std::assert_matches;
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -39,7 +40,7 @@ pub fn proxy(data: &[u8]) {
                 assert_eq!(begin(&longer, chunks), again);
             }
             // The number of bytes consumed depends on the chunk sizes.
-            Outcome::Absent(_) => assert!(matches!(again.0, Outcome::Absent(_))),
+            Outcome::Absent(_) => assert_matches!(again.0, Outcome::Absent(_)),
             Outcome::Refused => assert_eq!(again.0, Outcome::Refused),
             Outcome::Cut => assert_eq!(again, (Outcome::Cut, stream.len())),
         }

@@ -1,5 +1,7 @@
 //! Scenarios with messages in flight, in both directions.
 
+use std::assert_matches;
+
 use troupemq_mqtt::packet::{Publish, PublishProperties};
 use troupemq_mqtt::{Packet, ProtocolVersion, QoS, ReasonCode};
 
@@ -121,9 +123,7 @@ pub async fn unacknowledged_messages_are_resent(mut stage: Stage) {
             continue;
         }
         send_ack(&mut client, Packet::Pubrec, id, ReasonCode::Success).await;
-        assert!(
-            matches!(packet(&mut client).await, Packet::Pubrel(ack) if ack.packet_id.get() == id)
-        );
+        assert_matches!(packet(&mut client).await, Packet::Pubrel(ack) if ack.packet_id.get() == id);
         send_ack(&mut client, Packet::Pubcomp, id, ReasonCode::Success).await;
     }
     client.ping().await;
@@ -150,9 +150,7 @@ pub async fn a_release_comes_again_and_its_message_does_not(mut stage: Stage) {
         };
         let id = message.packet_id.expect("above QoS 0").get();
         send_ack(&mut client, Packet::Pubrec, id, ReasonCode::Success).await;
-        assert!(
-            matches!(packet(&mut client).await, Packet::Pubrel(ack) if ack.packet_id.get() == id)
-        );
+        assert_matches!(packet(&mut client).await, Packet::Pubrel(ack) if ack.packet_id.get() == id);
         ids.push(id);
     }
     let mut client = stage.pass(client, &options).await;
@@ -198,27 +196,19 @@ pub async fn a_message_published_again_is_delivered_once(mut stage: Stage) {
     let again = wanted("once", true);
     let anew = wanted("anew", false);
     publisher.send(&once).await.expect("sent");
-    assert!(
-        matches!(packet(&mut publisher).await, Packet::Pubrec(ack) if ack.packet_id.get() == 7)
-    );
+    assert_matches!(packet(&mut publisher).await, Packet::Pubrec(ack) if ack.packet_id.get() == 7);
     let mut publisher = stage.pass(publisher, &options).await;
     for _ in 0..3 {
         publisher.send(&again).await.expect("sent");
-        assert!(
-            matches!(packet(&mut publisher).await, Packet::Pubrec(ack) if ack.packet_id.get() == 7)
-        );
+        assert_matches!(packet(&mut publisher).await, Packet::Pubrec(ack) if ack.packet_id.get() == 7);
     }
     for _ in 0..2 {
         // The second PUBREL matches no message, and is still answered.
         send_ack(&mut publisher, Packet::Pubrel, 7, ReasonCode::Success).await;
-        assert!(
-            matches!(packet(&mut publisher).await, Packet::Pubcomp(ack) if ack.packet_id.get() == 7)
-        );
+        assert_matches!(packet(&mut publisher).await, Packet::Pubcomp(ack) if ack.packet_id.get() == 7);
     }
     publisher.send(&anew).await.expect("sent");
-    assert!(
-        matches!(packet(&mut publisher).await, Packet::Pubrec(ack) if ack.packet_id.get() == 7)
-    );
+    assert_matches!(packet(&mut publisher).await, Packet::Pubrec(ack) if ack.packet_id.get() == 7);
     let mut subscriber = stage.connect(&watching, Session::default()).await;
     assert!(subscriber.session_present());
     assert_eq!(

@@ -1,5 +1,6 @@
 //! Scenarios that separate connection state from session state.
 
+use std::assert_matches;
 use std::collections::HashSet;
 
 use troupemq_mqtt::packet::{Publish, PublishProperties};
@@ -123,12 +124,9 @@ pub async fn aliases_do_not_last(mut stage: Stage) {
     }
     publisher.start_publish(aliased("")).await.expect("sent");
     let code = publisher.closed().await;
-    assert!(
-        matches!(
-            code,
-            Some(ReasonCode::ProtocolError | ReasonCode::TopicAliasInvalid)
-        ),
-        "{code:?}"
+    assert_matches!(
+        code,
+        Some(ReasonCode::ProtocolError | ReasonCode::TopicAliasInvalid)
     );
 }
 

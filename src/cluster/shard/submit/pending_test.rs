@@ -1,5 +1,7 @@
 //! Tests of the queue of pending commands.
 
+use std::assert_matches;
+
 use tokio::sync::oneshot::error::TryRecvError;
 use tokio::sync::oneshot::{self, Receiver};
 
@@ -374,7 +376,7 @@ fn waiting_large_payloads_are_bounded_in_bytes() {
 
 pub(crate) fn message(publisher: &str) -> Cut {
     let small = large(publisher, 10);
-    assert!(matches!(small, Cut::Small(_)));
+    assert_matches!(small, Cut::Small(_));
     small
 }
 
@@ -741,8 +743,8 @@ fn a_client_waits_only_for_commands_that_may_be_its_own() {
     for client in ["a", "b"] {
         acknowledge(&mut pending, client);
         let unsent = pending.commands_of(client);
-        assert!(matches!(unsent, ClientCommands::Waiting));
-        assert!(matches!(pending.commands_of("c"), ClientCommands::Applied));
+        assert_matches!(unsent, ClientCommands::Waiting);
+        assert_matches!(pending.commands_of("c"), ClientCommands::Applied);
         send(&mut pending);
     }
     let ClientCommands::InFlight(mut applied) = pending.commands_of("a") else {
@@ -751,9 +753,9 @@ fn a_client_waits_only_for_commands_that_may_be_its_own() {
     assert_eq!(applied.try_recv(), Err(TryRecvError::Empty));
     pending.complete(vec![answer(1)], 1, 0);
     assert_eq!(applied.try_recv(), Ok(()));
-    assert!(matches!(pending.commands_of("a"), ClientCommands::Applied));
+    assert_matches!(pending.commands_of("a"), ClientCommands::Applied);
 
     push(&mut pending, 0);
     let unnamed = pending.commands_of("a");
-    assert!(matches!(unnamed, ClientCommands::Waiting));
+    assert_matches!(unnamed, ClientCommands::Waiting);
 }

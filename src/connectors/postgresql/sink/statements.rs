@@ -69,6 +69,8 @@ impl<'a> Iterator for Statements<'a> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use troupemq_mqtt::{Origin, QoS};
     use troupemq_server::consumer::{DeliveryId, new_message};
 
@@ -110,6 +112,6 @@ mod tests {
             );
         }
         assert_eq!(rounds, [vec![0, 2], vec![3], vec![4, 5]]);
-        assert!(matches!(statements.invalid.as_slice(), [(1, _)]));
+        assert_matches!(statements.invalid.as_slice(), [(1, _)]);
     }
 }

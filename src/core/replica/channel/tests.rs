@@ -2,6 +2,7 @@
 
 mod durable;
 
+use std::assert_matches;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -447,10 +448,10 @@ fn after_its_last_delivery_a_message_is_moved_once_or_dropped() {
         (0, vec!["drop queues/q".to_owned()])
     );
     let accept = rig.accepts().remove(0);
-    assert!(matches!(
+    assert_matches!(
         rig.run(ChannelCommand::Accept(accept.clone())),
         ChannelOutcome::Stored { sequence: 1, .. }
-    ));
+    );
     assert_eq!(
         rig.run(ChannelCommand::Accept(accept)),
         ChannelOutcome::Refused(Refusal::Stale)
@@ -501,10 +502,10 @@ fn limits_refuse_messages_and_channels() {
         capacity: Capacity { messages, bytes },
         channels_max: 1,
     };
-    assert!(matches!(
+    assert_matches!(
         rig.run(send("q", 1, 1)),
         ChannelOutcome::Stored { sequence: 1, .. }
-    ));
+    );
     assert_eq!(
         rig.run(send("q", 1, 0)),
         ChannelOutcome::Refused(Refusal::QueueFull)
@@ -554,10 +555,10 @@ fn a_large_channel_is_purged_and_deleted_in_steps() {
     );
     rig.restarts = true;
     rig.run(ChannelCommand::Delete { key: queue("q") });
-    assert!(matches!(
+    assert_matches!(
         rig.send("again", Delivery::default()),
         ChannelOutcome::Stored { sequence: 1, .. }
-    ));
+    );
     rig.apply(LEADER, Command::Expire { limit: 1000 });
     assert_eq!(rig.message_records(), 1_001 - 256);
     rig.pass(0);
@@ -613,10 +614,10 @@ fn retention_removes_the_oldest_events_and_sequences_go_on() {
             (rig.events(Start::First), rig.message_records()),
             (kept.clone().collect(), kept.count())
         );
-        assert!(matches!(
+        assert_matches!(
             rig.append("a", retention),
             ChannelOutcome::Stored { sequence: 6, .. }
-        ));
+        );
     }
 }
 

@@ -1,5 +1,7 @@
 //! Tests the limits, failure tracking and logging that `AuthService` adds to its authenticators.
 
+use std::assert_matches;
+
 use crate::auth::scram::Directory;
 use crate::auth::{Authenticator, Principal};
 use crate::config::rbac::ScramVerifier;
@@ -204,10 +206,7 @@ async fn nameless_clients_behind_one_address_do_not_fail_for_each_other() {
         outcome(of("a", "right")).await,
         Verdict::Refuse(Refusal::TOO_MANY_FAILURES)
     );
-    assert!(matches!(
-        outcome(of("b", "right")).await,
-        Verdict::Accept { .. }
-    ));
+    assert_matches!(outcome(of("b", "right")).await, Verdict::Accept { .. });
 }
 
 /// Refuses every client at once, for any method.

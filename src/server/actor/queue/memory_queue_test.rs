@@ -1,3 +1,4 @@
+use std::assert_matches;
 use std::cell::RefCell;
 use std::rc::Rc;
 
@@ -100,10 +101,7 @@ fn a_message_counts_until_it_is_written() {
     let local = node(false);
     let mut queue = MemoryQueue::default();
     push(&mut queue, &local, 0);
-    assert!(matches!(
-        queue.pop(&local, 1, 0, |_, _| true),
-        Pop::Deliver(_)
-    ));
+    assert_matches!(queue.pop(&local, 1, 0, |_, _| true), Pop::Deliver(_));
     assert_eq!(
         (used(&local), queue.weight),
         (message(SIZE).size_bytes(), message(SIZE).size_bytes())

@@ -1,6 +1,7 @@
 //! Tests of JWT authentication with valid and forged tokens. The keys and tokens in the fixtures
 //! come from OpenSSL and Python (`make.py`), and one from RFC 7515.
 
+use std::assert_matches;
 use std::path::Path;
 
 use aws_lc_rs::hmac;
@@ -389,7 +390,7 @@ fn a_non_token_is_passed_to_the_next_authenticator_or_refused() {
         method: Some("X".into()),
         ..request(&good)
     };
-    assert!(matches!(jwt.begin(&other, &String::new), Answer::Pass));
+    assert_matches!(jwt.begin(&other, &String::new), Answer::Pass);
     // A token in the user name makes that name a secret.
     let in_name = Jwt::new(
         JwtSettings {
@@ -412,10 +413,7 @@ fn a_non_token_is_passed_to_the_next_authenticator_or_refused() {
             && in_name.user_name_is_secret()
             && !jwt.user_name_is_secret()
     );
-    assert!(matches!(
-        in_name.begin(&request(&good), &String::new),
-        Answer::Pass
-    ));
+    assert_matches!(in_name.begin(&request(&good), &String::new), Answer::Pass);
     assert!(is_token(&good) && !is_token("ann"));
 }
 
@@ -784,13 +782,10 @@ fn permissions_come_from_the_token_or_from_its_roles() {
 fn replaced_keys_apply_at_once_and_public_keys_verify_off_the_arbiter() {
     let jwt = Jwt::new(settings(), fixtures(&["rsa.pem"]), None);
     let asked = |name: &str| jwt.begin(&request(kept(name)), &String::new);
-    assert!(matches!(asked("RS256"), Answer::Compute(_)));
+    assert_matches!(asked("RS256"), Answer::Compute(_));
     jwt.replace(secret());
     assert_eq!(finish(asked("RS256")).map(drop), INVALID);
-    assert!(matches!(
-        asked("HS256"),
-        Answer::Decided(Verdict::Accept { .. })
-    ));
+    assert_matches!(asked("HS256"), Answer::Decided(Verdict::Accept { .. }));
 }
 
 proptest::proptest! {

@@ -1,3 +1,4 @@
+use std::assert_matches;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -703,13 +704,13 @@ fn qos2_publish_with_a_known_packet_id_is_not_published_twice() {
             vec!["publish t".to_owned()]
         )
     );
-    assert!(matches!(
+    assert_matches!(
         &*last_outbox(&bench),
         OutboxEvent::Publish {
             dead_known: true,
             ..
         }
-    ));
+    );
     assert!(!last_outbox(&bench).is_will());
     assert_eq!(
         bench.run(receive(FIRST)),
@@ -753,13 +754,13 @@ fn a_part_of_an_outbox_is_taken_once() {
     let (outcome, events) = bench.run(take(Position::default(), at(5)));
     assert_eq!(outcome, Outcome::Done);
     assert_eq!(outbox_of(&events), ["publish $dead/x"]);
-    assert!(matches!(
+    assert_matches!(
         &*last_outbox(&bench),
         OutboxEvent::Publish {
             dead_known: false,
             ..
         }
-    ));
+    );
     assert_eq!(bench.state.taken(source), at(5));
     // Again, from elsewhere, and backwards.
     for (from, to) in [
@@ -863,10 +864,10 @@ fn messages_of_retained_origin_have_a_limit_of_their_own() {
     let mut queue = Queue::default();
     let mut head = QueueHead::new(0, false);
     for _ in 0..RETAINED_ORIGIN_MAX {
-        assert!(matches!(
+        assert_matches!(
             queue.push(&mut head, entry.clone(), Bounds::NONE),
             Pushed::Queued
-        ));
+        );
     }
     assert_eq!(
         queue.push(&mut head, entry.clone(), Bounds::NONE),
@@ -874,9 +875,7 @@ fn messages_of_retained_origin_have_a_limit_of_their_own() {
     );
     head.discard_oldest = true;
     let pushed = queue.push(&mut head, entry, Bounds::NONE);
-    assert!(
-        matches!(pushed, Pushed::QueuedInstead { discarded } if discarded.len() == 1 && discarded[0].seq() == 1)
-    );
+    assert_matches!(pushed, Pushed::QueuedInstead { discarded } if discarded.len() == 1 && discarded[0].seq() == 1);
     assert_eq!(queue.entries.back().map(|last| last.seq()), Some(100_001));
     assert_eq!(
         (queue.entries.len(), queue.retained_count),

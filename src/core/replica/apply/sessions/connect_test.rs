@@ -1,3 +1,4 @@
+use std::assert_matches;
 use std::sync::Arc;
 
 use crate::mqtt::packet::PacketId;
@@ -704,10 +705,10 @@ fn a_connection_without_a_takeover_flush_is_not_taken_over() {
         );
     }
     assert_eq!(bench.state.session("c").unwrap().connection, Some(FIRST));
-    assert!(matches!(
+    assert_matches!(
         bench.connect(settled(SECOND, Some(FIRST))).0,
         Outcome::Connected(_)
-    ));
+    );
     bench.run(disconnect("c", SECOND, false));
     assert!(
         matches!(

@@ -1,5 +1,6 @@
 //! The deadlines by which clients must return: which endings start them, and what an outage changes.
 
+use std::assert_matches;
 use std::sync::Arc;
 
 use crate::mqtt::{QoS, ReasonCode};
@@ -142,7 +143,7 @@ fn commands_that_precede_the_restart_find_the_session() {
         lifecycle: false,
         ..connect("c", on(2, 1, 1))
     });
-    assert!(matches!(outcome, Outcome::Connected(it) if it.session_present));
+    assert_matches!(outcome, Outcome::Connected(it) if it.session_present);
     assert_eq!(bench.queued_seqs("c"), [1]);
     assert_eq!(bench.state.outbox_bounds(), outbox, "no Will is published");
     disk.write(&mut bench.state);

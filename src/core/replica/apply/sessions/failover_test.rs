@@ -1,5 +1,7 @@
 //! The end of a dead node's connections, cut-offs, and `Extension::Announce`.
 
+use std::assert_matches;
+
 use crate::mqtt::{Message, ReasonCode};
 use crate::replica::LostScan;
 use crate::replica::command::{Command, ConnectCommand, Extension};
@@ -157,7 +159,7 @@ fn a_disconnect_names_its_node_from_cluster_version_9() {
         disk.write(&mut bench.state);
         let events = disk.load_whole().outbox_after(Position::default(), 9);
         let last = &*events.last().unwrap().1;
-        assert!(matches!(last, OutboxEvent::Lifecycle(it) if it.ended_on() == expected));
+        assert_matches!(last, OutboxEvent::Lifecycle(it) if it.ended_on() == expected);
     }
 }
 

@@ -1,5 +1,6 @@
 //! Durable groups, the positions of sessions, and staged messages.
 
+use std::assert_matches;
 use std::ops::Range;
 
 use super::*;
@@ -420,10 +421,10 @@ fn a_staged_message_is_stored_once_and_in_order_with_other_transfers() {
     let mut rig = Rig::new();
     let connection = on(LEADER, 1, 1);
     rig.subscribe(connection);
-    assert!(matches!(
+    assert_matches!(
         rig.stage(connection, 7, "first"),
         ChannelOutcome::Stored { sequence: 1, .. }
-    ));
+    );
     assert_eq!(
         rig.stage(connection, 7, "first"),
         ChannelOutcome::Refused(Refusal::Stale)
