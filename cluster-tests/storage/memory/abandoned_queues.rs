@@ -23,8 +23,10 @@ fn lasting(id: &str) -> Options {
 /// offline sessions `valve` and `worker`, and the returned publisher.
 async fn full_node(strategy: &str, listener_options: &str) -> Option<(Node, Client)> {
     let mut node = Node::new(Config {
+        // Each broadcast causes 200 reports. Their reader's queue must hold all, however late it reads.
         mqtt: format!(
-            "<queued-messages><strategy>{strategy}</strategy><grace-period>1</grace-period></queued-messages>"
+            "<queued-messages><max-queue-size>200000</max-queue-size><strategy>{strategy}</strategy>\
+             <grace-period>1</grace-period></queued-messages>"
         ),
         listener_options: listener_options.into(),
         ..Config::default()
