@@ -16,6 +16,9 @@ use std::sync::LazyLock;
 
 use super::Failure;
 
+/// The program that Cargo built with the benchmarks: `target/PROFILE/troupemq`.
+pub const BUILT_PROGRAM: &str = env!("CARGO_BIN_EXE_troupemq");
+
 /// A broker binary.
 #[derive(Debug, Clone)]
 pub struct Program {
@@ -29,7 +32,7 @@ impl Program {
     pub fn under_test() -> Result<Self, Failure> {
         let path = match text("TROUPEMQ_BENCH_BROKER") {
             Some(path) => path.into(),
-            None => profile_directory()?.join("troupemq"),
+            None => BUILT_PROGRAM.into(),
         };
         Self::at("TroupeMQ", path)
     }
@@ -137,9 +140,10 @@ pub fn variables(others: &[&str]) -> Vec<String> {
 
 /// The directory that the nodes' data go to: `target/bench`, on the same disk as the build.
 pub fn bench_directory() -> Result<PathBuf, Failure> {
-    let target = profile_directory()?
-        .parent()
-        .ok_or("the benchmark executable is not inside a target directory")?
+    let target = Path::new(BUILT_PROGRAM)
+        .ancestors()
+        .nth(2)
+        .ok_or("the program is not inside a target directory")?
         .join("bench");
     fs::create_dir_all(&target)?;
     Ok(target)
@@ -148,15 +152,6 @@ pub fn bench_directory() -> Result<PathBuf, Failure> {
 /// Whether the nodes' directories are kept after the run.
 pub fn keeps_directories() -> bool {
     is_set("TROUPEMQ_BENCH_KEEP")
-}
-
-/// `target/release`, found from `target/release/deps/suites-…`.
-pub fn profile_directory() -> Result<PathBuf, Failure> {
-    let program = env::current_exe()?;
-    let directory = program.parent().and_then(Path::parent);
-    Ok(directory
-        .ok_or("the benchmark executable is not inside a target directory")?
-        .to_owned())
 }
 
 fn is_set(name: &str) -> bool {

@@ -120,7 +120,7 @@ impl Settings {
             rounds: number("ROUNDS", pick(3, 1))?,
             generator: setting("GENERATOR")
                 .as_deref()
-                .unwrap_or(env!("CARGO_BIN_EXE_troupemq"))
+                .unwrap_or(environment::BUILT_PROGRAM)
                 .into(),
             flush_ms: setting("FLUSH_MS")
                 .map(|_| number("FLUSH_MS", 0))
