@@ -16,7 +16,8 @@ const OPTIONS: &[&str] = &[
     "muzzy_decay_ms:0",
     // Keep thread caches small: a broker has a dozen threads that allocate in turn.
     "tcache_max:4096",
-    "tcache_nslots_small_max:64",
+    // These size classes would cache more than 64 objects each.
+    "tcache_ncached_max:1-224:64|320-448:64",
     // One remaining connection would pin a whole 2 MiB huge page.
     "thp:never",
 ];

@@ -70,7 +70,7 @@ fn the_binary_has_the_allocator_settings() {
         "dirty_decay_ms:500",
         "muzzy_decay_ms:0",
         "tcache_max:4096",
-        "tcache_nslots_small_max:64",
+        "tcache_ncached_max:1-224:64|320-448:64",
         "thp:never",
     ] {
         assert!(
