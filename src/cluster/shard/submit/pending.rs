@@ -6,8 +6,8 @@
 //! messages of its `PublishSequence`, which the publisher resends in order.
 //!
 //! Large payloads wait in a separate queue (`bulk`). Each batch takes one part from it, so other
-//! commands are not blocked. Later messages of the same publisher wait behind the payload, to keep
-//! their order [MQTT-4.6.0-6].
+//! commands are not blocked. A publisher's messages keep their order [MQTT-4.6.0-6]: its later ones
+//! wait behind the payload, and the payload's command waits until all earlier commands are sent.
 //!
 //! Consumers' acknowledgements go ahead of all unsent commands. A consumer's window advances only
 //! when they are applied, so behind a backlog of publishes it would get less the more is published.
@@ -495,7 +495,10 @@ impl Pending {
                 waiters.push(None);
                 continue;
             }
-            let Some(done) = self.bulk.pop_front() else {
+            let oldest = self.unsent.get(self.ahead);
+            let Some(done) = self.bulk.pop_front_if(|bulk| {
+                oldest.is_none_or(|oldest| oldest.submitted_ms > bulk.last.submitted_ms)
+            }) else {
                 break;
             };
             self.forget_publisher(done.publisher.as_ref());

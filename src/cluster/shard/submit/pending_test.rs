@@ -330,6 +330,25 @@ fn a_full_line_of_others_does_not_keep_a_large_payload_waiting() {
 }
 
 #[test]
+fn a_large_message_follows_its_publishers_earlier_ones_and_precedes_later_commands() {
+    let mut pending = pending();
+    // Each fills a batch, so the payload's four parts are sent first.
+    let _earlier = [(); 6].map(|()| push_large(&mut pending, large("p", BYTES_MAX * 2 / 3), 0));
+    let _large = push_large(&mut pending, large("p", LARGE), 0);
+    let _later = [(); 2].map(|()| push_large(&mut pending, large("q", BYTES_MAX * 2 / 3), 1));
+    let mut sent = Vec::new();
+    while pending.has_next() {
+        sent.extend(send_shown(&mut pending));
+        send_replies(pending.complete(Vec::new(), sent.len() as u64, 1));
+    }
+    sent.retain(|command| !command.contains(" of "));
+    assert_eq!(
+        sent,
+        [&["small"; 6][..], &["whole", "small", "small"]].concat()
+    );
+}
+
+#[test]
 fn a_large_payload_times_out_only_without_progress_and_its_sent_parts_are_discarded() {
     let mut pending = pending();
     let mut whole = push_large(&mut pending, large("p", PART_BYTES * 10), 0);
