@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use rand::rngs::StdRng;
-use rand::{RngExt, SeedableRng};
+use rand::{Rng, SeedableRng};
 
 use crate::analyze::{Summary, analyze};
 use crate::capture::KeyLog;

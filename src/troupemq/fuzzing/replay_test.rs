@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::{panic, thread};
 
 use rand::rngs::StdRng;
-use rand::{RngExt, SeedableRng};
+use rand::{Rng, SeedableRng};
 
 /// The mutated inputs of each target.
 const MUTATIONS: usize = 100;

@@ -212,7 +212,7 @@ impl Incoming {
 #[cfg(test)]
 mod tests {
     use rand::rngs::StdRng;
-    use rand::{RngExt, SeedableRng};
+    use rand::{Rng, SeedableRng};
 
     use super::*;
 

@@ -8,7 +8,7 @@ mod commits;
 mod device;
 
 use rand::rngs::StdRng;
-use rand::{RngExt, SeedableRng};
+use rand::{Rng, SeedableRng};
 
 use crate::mqtt::QoS::{AtLeastOnce, ExactlyOnce};
 

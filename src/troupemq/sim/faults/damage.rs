@@ -1,6 +1,6 @@
 //! Damage to stored messages, and the restarts with which a node has a damaged replica refilled.
 
-use rand::RngExt;
+use rand::Rng;
 
 use crate::sim::machine::node::{SimNode, VOTERS_MAX};
 use crate::sim::machine::segments::Extent;

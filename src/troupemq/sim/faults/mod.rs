@@ -6,7 +6,7 @@ mod kind;
 mod low_memory;
 mod low_space;
 
-use rand::RngExt;
+use rand::Rng;
 
 use crate::replica::ShardId;
 

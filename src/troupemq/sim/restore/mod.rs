@@ -9,7 +9,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rand::RngExt;
+use rand::Rng;
 
 use crate::actor::ServerContext;
 use crate::cluster::Cluster;
