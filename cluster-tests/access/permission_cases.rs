@@ -227,11 +227,15 @@ async fn a_resumed_session_loses_subscriptions_that_are_no_longer_authorized() {
     assert_eq!(node.metric("troupemq_subscriptions_withdrawn_total"), 7.0);
     assert_eq!(node.metric("troupemq_deliveries_prevented_total"), 6.0);
     assert_eq!(node.metric("com_hivemq_messages_dropped_count"), 6.0);
-    let log = std::fs::read_to_string(node.data().join("log/event.log")).expect("an event log");
+    let log = node.data().join("log/event.log");
     for version in versions {
         let line = format!(
             "Client ID: sleeper {version:?}, IP: 127.0.0.1 may not have these subscriptions of its session any more"
         );
-        assert!(log.contains(&line), "{log}");
+        wait::until(&line, SOON, || {
+            std::fs::read_to_string(&log)
+                .ok()
+                .filter(|log| log.contains(&line))
+        });
     }
 }

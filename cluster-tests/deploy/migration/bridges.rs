@@ -111,9 +111,7 @@ async fn a_bridge_without_permission_for_its_state_topic_still_forwards() {
         .await;
     let bridge = start_bridge(&site, theirs, ours, "remote_username u\nremote_password p");
     wait::until("the bridge is connected", SOON, || {
-        site.read("data/log/event.log")
-            .contains(".edge, IP")
-            .then_some(())
+        site.event_log().contains(".edge, IP").then_some(())
     });
     exchange(
         &mut near,

@@ -20,7 +20,7 @@ fn start_haproxy(site: &Site, config: &str, port: u16) -> Daemon {
 /// Waits for the event of a client's connect, and returns the address in it.
 fn logged_address(site: &Site, client_id: &str) -> String {
     wait::until("the connect is logged", SOON, || {
-        let log = std::fs::read_to_string(site.path("data/log/event.log")).ok()?;
+        let log = site.event_log();
         Some(
             log.split_once(&format!("Client ID: {client_id}, IP: "))?
                 .1
@@ -69,11 +69,7 @@ fn haproxy_marks_every_kind_of_listener_up_and_its_checks_are_not_logged() {
     ));
     assert_eq!(logged_address(&site, "device"), "127.0.0.5");
     assert!(!node.log().contains("WARN"), "{}", node.log());
-    assert!(
-        site.read("data/log/event.log")
-            .lines()
-            .all(|line| line.contains("device"))
-    );
+    assert!(site.event_log().lines().all(|line| line.contains("device")));
 }
 
 /// Connects over WebSocket from a loopback address, with a header of the client's choice.

@@ -40,6 +40,11 @@ impl Site {
         fs::read_to_string(self.path(name)).expect("a text file")
     }
 
+    /// Returns the node's event log so far. The node creates the file with the first event.
+    pub fn event_log(&self) -> String {
+        fs::read_to_string(self.path("data/log/event.log")).unwrap_or_default()
+    }
+
     /// Writes `conf/config.xml`.
     pub fn configure(&self, listeners: &str, more: &str) {
         self.put(
