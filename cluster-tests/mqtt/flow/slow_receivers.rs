@@ -424,7 +424,8 @@ async fn an_alarm_that_a_slow_watcher_also_gets_does_not_wait_for_its_backlog() 
 #[tokio::test]
 async fn the_log_a_metric_and_the_details_name_a_receiver_that_holds_publishers_back() {
     let trio = Trio::ready_with(Weight::Cluster, |config| {
-        config.mqtt = queues(&format!("{SHORT}{ALWAYS}")).mqtt;
+        // In a grace period, the whole burst can be queued before the worker's first PUBACK.
+        config.mqtt = without_grace_period(&format!("{SHORT}{ALWAYS}")).mqtt;
         api::enable(config);
     });
     let api = Api::of(&trio.nodes[2]);
