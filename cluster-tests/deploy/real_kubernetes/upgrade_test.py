@@ -92,7 +92,8 @@ class Upgrade(ReleaseTest):
         cluster_id, backlog = self.release.status()["cluster_id"], Backlog(self.release)
         password, before = self.release.password("troupemq-api"), self.release.uids()
         with traffic(self.release):
-            self.release.upgrade({"image": image_values(IMAGE)})
+            # Without TROUPEMQ_LAST_BIN the image is the same, so only the annotation may make the pods differ.
+            self.release.upgrade({"image": image_values(IMAGE), "podAnnotations": {"upgraded": "yes"}})
             self.release.wait_rollout()
         self.assertFalse(before & self.release.uids())
         self.assertEqual((self.release.status()["cluster_id"], self.release.password("troupemq-api")), (cluster_id, password))
