@@ -60,7 +60,7 @@ def cargo_test_arguments(tier: str) -> list[list[str]]:
     """`cargo test` has no filter expressions, so a tier takes two runs."""
     names = [*SUBJECTS, *(f"::{function}" for _, function in cited_tests())]
     skips = [f"--skip={name}" for name in names]
-    targets = ["--lib", "--test=released_api", *(f"--test={file.stem}" for file in SOURCE.parent.glob("src/*/tests/*.rs"))]
+    targets = ["--lib", *(f"--test={file.stem}" for file in SOURCE.parent.glob("src/*/tests/*.rs"))]
     return {
         "first": [[*targets, "--", "--skip=sim::"], ["--lib", "--test=cluster-tests", "--", *names]],
         "rest": [["--lib", "--", "sim::", *skips], ["--test=cluster-tests", "--", *skips]],

@@ -84,8 +84,7 @@ class TierTest(unittest.TestCase):
         result = self.call(".ci/run", failing="^nextest")
         self.assertEqual(result.returncode, 0, result.stderr)
         self.assertEqual((self.folder / "target/test-results/rest.txt").read_text(), 2 * "test a ... ok\n")
-        for target in ("released_api", "must_agree"):
-            self.assertNotEqual(self.call("make", "test", failing=f"^nextest|{target}").returncode, 0, target)
+        self.assertNotEqual(self.call("make", "test", failing="^nextest|must_agree").returncode, 0)
 
     def test_the_first_tier_has_no_third_party_client(self) -> None:
         modules = {module for module, _ in tier.cited_tests()}

@@ -50,7 +50,6 @@ fn is_test(path: &Path) -> bool {
         "arbitrary",
         "fixture",
         "fuzz",
-        "released_api",
         "test_kit",
         "testing",
         "tests",
