@@ -21,7 +21,7 @@ CLUSTER_DATA ?= data-cluster
 TARGET ?= $(basename $(notdir $(wildcard fuzz/fuzz_targets/*.rs)))
 TIME ?= 60
 # For `make test-upgrade`: the commits of a release that is too old for a rolling upgrade, and of the previous release.
-RELEASES ?= 7343710e d861e295
+RELEASES ?= d861e295 8f300884
 # The crate whose unit tests `make check` runs: a folder of src/. `root` also means src/troupemq.
 CRATE ?= server
 # For `cargo test`. Tests mostly wait, so three at a time keep two processors busy.

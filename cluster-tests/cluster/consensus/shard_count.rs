@@ -1,14 +1,10 @@
 //! A new cluster has one shard, and a node without data adopts the number of its peers.
-//!
-//! Each case of an upgrade runs twice: with peers whose number is configured, and with peers of a
-//! release whose default is three.
 
 use std::fs;
 
 use troupemq_mqtt::QoS;
 
 use super::{set_env, wait_voters};
-use crate::cluster::upgrade::old_program;
 use crate::harness::client::{Client, Options};
 use crate::harness::config::{Config, SEVERAL_SHARDS, SHARDS, several_shards};
 use crate::harness::kit::wait_refusal;
@@ -18,19 +14,12 @@ use crate::harness::trio::{Trio, cluster_id, shards};
 use crate::harness::{SOON, ports, wait};
 
 /// Gives a node three shards.
-type Older = fn(&mut Node);
-
 fn configured(node: &mut Node) {
     several_shards(&mut node.config);
 }
 
-fn of_old_release(node: &mut Node) {
-    node.program = Some(old_program());
-}
-
-/// Makes the node's next start one of this program, without a setting.
+/// Removes the setting from the node's next start.
 fn upgrade(node: &mut Node) {
-    node.program = None;
     set_shards(node, SHARDS);
 }
 
@@ -52,10 +41,10 @@ fn sessions() -> impl Iterator<Item = Options> {
     (0..9).map(|number| Options::v5(&format!("kept-{number}")).persistent())
 }
 
-/// A running cluster of older nodes with the `sessions`. Every node has applied them.
-async fn filled(older: Older, shape: impl Fn(&mut Config)) -> Trio {
+/// A running cluster with three shards and the `sessions`. Every node has applied them.
+async fn filled(shape: impl Fn(&mut Config)) -> Trio {
     let mut trio = Trio::new(Weight::Cluster, shape);
-    trio.nodes.iter_mut().for_each(older);
+    trio.nodes.iter_mut().for_each(configured);
     trio.start_all();
     wait_voters(&trio.nodes[2], 3);
     for options in sessions() {
@@ -91,8 +80,9 @@ fn launch_two_upgraded(trio: &mut Trio) {
     }
 }
 
-async fn replaced_volume(older: Older) {
-    let mut trio = filled(older, |_| {}).await;
+#[tokio::test]
+async fn a_node_with_a_replaced_volume_adopts_the_number_of_its_cluster() {
+    let mut trio = filled(|_| {}).await;
     lose_volume(&mut trio.nodes[2]);
     upgrade(&mut trio.nodes[2]);
     trio.nodes[2].launch();
@@ -100,8 +90,9 @@ async fn replaced_volume(older: Older) {
     assert_has_the_sessions(&trio.nodes[2]).await;
 }
 
-async fn in_memory_upgrade(older: Older) {
-    let mut trio = filled(older, in_memory).await;
+#[tokio::test]
+async fn in_memory_nodes_keep_their_number_through_a_rolling_restart() {
+    let mut trio = filled(in_memory).await;
     for index in 0..3 {
         let node = &mut trio.nodes[index];
         assert!(node.stop().success());
@@ -120,8 +111,9 @@ async fn in_memory_upgrade(older: Older) {
     assert_has_the_sessions(&trio.nodes[0]).await;
 }
 
-async fn accepted_loss(older: Older) {
-    let mut trio = filled(older, |_| {}).await;
+#[tokio::test]
+async fn empty_nodes_adopt_the_number_of_the_last_node_with_data_when_it_returns() {
+    let mut trio = filled(|_| {}).await;
     let id = cluster_id(&trio.nodes[2]);
     assert!(trio.nodes[2].stop().success());
     trio.nodes[..2].iter_mut().for_each(lose_volume);
@@ -143,10 +135,11 @@ async fn accepted_loss(older: Older) {
     assert_has_the_sessions(&trio.nodes[0]).await;
 }
 
-fn mixed_bootstrap(older: Older) {
+#[test]
+fn nodes_without_a_setting_bootstrap_with_the_number_of_a_peer_that_has_one() {
     let mut trio = Trio::new(Weight::Cluster, |_| {});
     launch_two_upgraded(&mut trio);
-    older(&mut trio.nodes[2]);
+    configured(&mut trio.nodes[2]);
     trio.nodes[2].launch();
     trio.wait_ready();
     let found: Vec<_> = trio.nodes.iter().map(shards).collect();
@@ -154,37 +147,8 @@ fn mixed_bootstrap(older: Older) {
 }
 
 #[tokio::test]
-async fn a_node_with_a_replaced_volume_adopts_the_number_of_its_cluster() {
-    replaced_volume(configured).await;
-}
-
-#[tokio::test]
-async fn in_memory_nodes_keep_their_number_through_a_rolling_restart() {
-    in_memory_upgrade(configured).await;
-}
-
-#[tokio::test]
-async fn empty_nodes_adopt_the_number_of_the_last_node_with_data_when_it_returns() {
-    accepted_loss(configured).await;
-}
-
-#[test]
-fn nodes_without_a_setting_bootstrap_with_the_number_of_a_peer_that_has_one() {
-    mixed_bootstrap(configured);
-}
-
-#[tokio::test]
-#[ignore = "needs the program of release 0.5.0 in TROUPEMQ_OLD_BIN"]
-async fn nodes_without_data_adopt_the_three_shards_of_the_release_before() {
-    replaced_volume(of_old_release).await;
-    in_memory_upgrade(of_old_release).await;
-    accepted_loss(of_old_release).await;
-    mixed_bootstrap(of_old_release);
-}
-
-#[tokio::test]
 async fn a_node_adopts_the_number_of_members_that_are_not_among_its_seeds() {
-    let mut trio = filled(configured, in_memory).await;
+    let mut trio = filled(in_memory).await;
     let node = &mut trio.nodes[2];
     node.kill();
     upgrade(node);
@@ -200,7 +164,7 @@ async fn a_node_adopts_the_number_of_members_that_are_not_among_its_seeds() {
 /// client two sessions.
 #[tokio::test]
 async fn empty_nodes_with_another_number_are_refused_and_bootstrap_no_second_cluster() {
-    let mut trio = filled(configured, |_| {}).await;
+    let mut trio = filled(|_| {}).await;
     for node in &mut trio.nodes[..2] {
         lose_volume(node);
         set_shards(node, 2);

@@ -82,11 +82,11 @@ async fn old_data_has_a_grace_period_and_shows_the_member_that_its_upgrade_waits
     }
 
     let status = node.status().unwrap();
-    assert_eq!(status["cluster_version"], 10);
+    assert_eq!(status["cluster_version"], 11);
     assert!(status["warnings"].to_string().contains(WAITS), "{status}");
     let metrics = node.metrics();
     for (name, expected) in [
-        ("troupemq_cluster_version", 10.0),
+        ("troupemq_cluster_version", 11.0),
         ("troupemq_cluster_upgrade_unfinished", 1.0),
         ("troupemq_cluster_upgrade_awaited{member=\"node1\"}", 1.0),
         ("troupemq_cluster_upgrade_awaited{member=\"node3\"}", 0.0),

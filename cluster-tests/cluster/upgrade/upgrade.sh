@@ -57,11 +57,9 @@ for release in "$@"; do
         build "$commit" "$program"
     fi
     echo "Upgrading from $release"
-    # A release with the fixture of the grace period has node protocol 10.
-    if git cat-file -e "$commit:cluster-tests/fixtures/grace-period-1" 2>/dev/null; then
+    if git cat-file -e "$commit:cluster-tests/fixtures/protocol-11" 2>/dev/null; then
         run "$program" cluster::upgrade::a_cluster_with_connectors_and_channels_is_rolled_under_load \
             cluster::upgrade::a_cluster_of_two_releases_loses_nothing_when_its_nodes_are_killed \
-            cluster::consensus::shard_count::nodes_without_data_adopt_the_three_shards_of_the_release_before \
             cluster::upgrade::workers::a_member_on_an_older_node_gets_a_repeat_and_a_refused_job_is_reported \
             storage::queues::footprint::the_release_before_and_this_one_serve_each_others_data \
             tools::load::fleet_failover::heavy::a_cluster_with_a_grace_period_is_upgraded_under_a_fleet

@@ -11,7 +11,7 @@ from release import CHART, Json, ReleaseTest
 from traffic import CLIENT_PREFIX, traffic
 
 FIRST_RELEASE = "5cd2421"
-LAST_RELEASE = "d861e295"
+LAST_RELEASE = "8f300884"
 CLIENTS = int(os.environ.get("CLIENTS") or 5000)
 
 

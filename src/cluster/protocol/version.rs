@@ -2,8 +2,8 @@
 
 /// The version of the previous release, and that of this one. `since` lists the features of each.
 /// At a release, raise the minimum and delete the checks that it makes true.
-pub const VERSION_MIN: u16 = 10;
-pub const VERSION_MAX: u16 = 11;
+pub const VERSION_MIN: u16 = 11;
+pub const VERSION_MAX: u16 = 12;
 
 /// Whether this program works at a protocol version or a cluster version. Data of an older cluster
 /// version is only read and converted.

@@ -72,7 +72,7 @@ fn no_session_is_read_through_an_accessor_that_copies_it() {
 #[test]
 fn few_checks_name_a_version_up_to_that_of_the_previous_release() {
     /// These are permanent, so each release adds its own to this number.
-    const REPLAY_CHECKS_MAX: usize = 17;
+    const REPLAY_CHECKS_MAX: usize = 21;
     const OTHER_CHECKS_MAX: usize = 2;
     let previous_release = crate::cluster::Protocol::default().max - 1;
     let old_name = |line: &String| {

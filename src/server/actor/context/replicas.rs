@@ -78,11 +78,6 @@ impl ServerContext {
         self.cluster().map_or(0, Cluster::incarnation)
     }
 
-    /// See `Cluster::cluster_version`.
-    pub(crate) fn cluster_version(&self) -> u16 {
-        self.cluster().map_or(0, Cluster::cluster_version)
-    }
-
     /// Whether this node leads the shard now.
     pub(crate) fn leads(&self, shard: ShardId) -> bool {
         self.cluster().is_some_and(|cluster| cluster.leads(shard))

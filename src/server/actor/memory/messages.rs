@@ -17,7 +17,7 @@ use crate::cluster::Cluster;
 use crate::fault_injection::queue_limit;
 use crate::mqtt::{GroupId, Message};
 use crate::replica::footprint::{ENTRY_BYTES, retained_bytes};
-use crate::replica::{Position, ShardId, State, Target, consumer, since};
+use crate::replica::{Position, ShardId, State, Target, consumer};
 
 /// A connected receiver keeps up while its queue is shorter than this.
 const KEEPING_UP_ENTRIES: usize = 1_000;
@@ -242,8 +242,7 @@ pub(crate) fn can_store_reports(node: &ServerContext, cluster: &Cluster, reports
     let len = |state: &State| state.outbox_len_after(Position::default());
     let waiting = (0..cluster.shards()).filter_map(|shard| cluster.read(ShardId(shard), len));
     let bytes = (waiting.sum::<usize>() + reports) * COPY_BYTES;
-    cluster.cluster_version() >= since::ABANDONED_DROPS
-        && bytes as u64 <= node.memory_admission().transit_bytes_max()
+    bytes as u64 <= node.memory_admission().transit_bytes_max()
 }
 
 /// Makes later broadcasts wait until the reports of this one have left the outboxes. Otherwise those

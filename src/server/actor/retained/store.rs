@@ -26,7 +26,6 @@ use crate::replica::retained_cursor::{RetainedEntry, RetainedPage};
 use crate::replica::time::shifted;
 use crate::replica::{
     Command, Extension, Outcome, PayloadDigest, ShardId, State, Target, marked_without_content,
-    since,
 };
 use crate::signal::shortage::Shortage;
 
@@ -55,9 +54,7 @@ pub(crate) async fn store(
         shard,
         waits_for_leader,
     };
-    let outcome = if cluster.cluster_version() >= since::RETAINED_REFERENCES
-        && page.entries.iter().any(|entry| is_large(&entry.message))
-    {
+    let outcome = if page.entries.iter().any(|entry| is_large(&entry.message)) {
         Box::pin(store.with_copies(page)).await
     } else {
         let _charge = node.charge_page(&page).await;

@@ -15,7 +15,7 @@ use crate::queue::Dispatched;
 use crate::queue::dispatch::delivery_count;
 use crate::replica::command::{Assignment, QueueStep};
 use crate::replica::large_payload::INLINE_BYTES_MAX;
-use crate::replica::{ConnectionRef, ShardId, State, since};
+use crate::replica::{ConnectionRef, ShardId, State};
 use crate::routing::Member;
 
 use super::assign::Moving;
@@ -121,7 +121,7 @@ impl SharedSubscription {
                 large.push(handed.seq);
             }
             let connection = ConnectionRef::from_key(handed.member);
-            let delivery = self.delivery(handed.seq, message, member, connection);
+            let delivery = self.delivery(handed.seq, message, member);
             if self.node.is_local(handed.member) {
                 local.push((handed, Box::new(delivery)));
             } else if failed != Some(handed.member) && self.send(connection, member, delivery) {
@@ -195,7 +195,7 @@ impl SharedSubscription {
                 member,
                 Delivery {
                     qos,
-                    ..self.delivery(seq, message, member, connection)
+                    ..self.delivery(seq, message, member)
                 },
             )
         } else {
@@ -220,17 +220,11 @@ impl SharedSubscription {
         self.node.read(self.shard, read).flatten() == Some(seq)
     }
 
-    fn delivery(
-        &self,
-        seq: u64,
-        message: Arc<Message>,
-        member: &Member,
-        to: ConnectionRef,
-    ) -> Delivery {
+    fn delivery(&self, seq: u64, message: Arc<Message>, member: &Member) -> Delivery {
         Delivery {
             qos: message.qos.min(member.options.qos),
             retain: message.retain && member.options.retain_as_published,
-            subscription_ids: self.identifiers(seq, member, to),
+            subscription_ids: self.identifiers(seq, member),
             dup: false,
             source: Source::Share {
                 group: self.group.clone(),
@@ -240,16 +234,11 @@ impl SharedSubscription {
         }
     }
 
-    /// The member's Subscription Identifier, and for a repeat the number of its deliveries. A node
-    /// of an older release would send that number as an identifier.
-    fn identifiers(&self, seq: u64, member: &Member, to: ConnectionRef) -> SubscriptionIds {
+    /// The member's Subscription Identifier, and for a repeat the number of its deliveries.
+    fn identifiers(&self, seq: u64, member: &Member) -> SubscriptionIds {
         let mut identifiers = member.identifier.into_iter().collect();
         let earlier = self.dispatcher.earlier_deliveries(seq);
-        let knows_count = || {
-            to.node == self.cluster.node()
-                || self.cluster.peer_protocol(to.node) >= since::DELIVERY_COUNTS
-        };
-        if earlier > 0 && knows_count() {
+        if earlier > 0 {
             delivery_count::append(&mut identifiers, earlier);
         }
         identifiers
@@ -322,7 +311,7 @@ impl SharedSubscription {
             seq,
             qos,
             retain,
-            subscription_ids: self.identifiers(seq, member, connection),
+            subscription_ids: self.identifiers(seq, member),
             dup: false,
             client: member.route.client.clone(),
             connection,

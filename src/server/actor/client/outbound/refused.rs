@@ -15,7 +15,7 @@ use crate::actor::memory::buffers::Share;
 use crate::actor::{publish, shared};
 use crate::mqtt::{Delivery, GroupId, Message, Origin, QoS, Source, SubscriptionIds};
 use crate::replica::command::QueueStep;
-use crate::replica::{Command, Extension, marked_without_content, since};
+use crate::replica::{Command, Extension, marked_without_content};
 use crate::session::{AckOutcome, KeptMemory, RefusedDelivery};
 use crate::signal::refused_delivery::{REASON, Refusal};
 
@@ -99,27 +99,14 @@ impl Client {
         }
     }
 
-    /// During an upgrade, the message is dropped and reported without its refusal.
     fn drop_command(&self, group: Option<&GroupId>, seq: u64, refusal: Refusal) -> Option<Command> {
-        let client = self.identity.as_ref()?.client().clone();
-        let connection = self.connection;
-        let has_command = self.local.node().cluster_version() >= since::REFUSED_DELIVERIES;
-        let steps = vec![(seq, QueueStep::Dropped(REASON))];
-        Some(match group.cloned() {
-            group if has_command => Command::from(Extension::DropRefused {
-                client,
-                connection,
-                group,
-                seq,
-                refusal,
-            }),
-            Some(group) => Command::AcknowledgeShared { group, steps },
-            None => Command::Acknowledge {
-                client,
-                connection,
-                steps,
-            },
-        })
+        Some(Command::from(Extension::DropRefused {
+            client: self.identity.as_ref()?.client().clone(),
+            connection: self.connection,
+            group: group.cloned(),
+            seq,
+            refusal,
+        }))
     }
 
     /// Submits this turn's refusals of the session's entries. Returns false if that failed.

@@ -12,7 +12,7 @@ use crate::actor::queue::QueueItem;
 use crate::actor::retained::{Page, RetainedFeed, Wanted, Watch, is_nothing_retained, store};
 use crate::mqtt::{QoS, ReasonCode};
 use crate::replica::retained_cursor::{RetainedCursor, RetainedPage};
-use crate::replica::{ConnectionRef, ShardId, State, since};
+use crate::replica::{ConnectionRef, ShardId, State};
 use crate::session::{Subscription, Ticket};
 
 pub use crate::compat::retained::{Queued, Replicated, Retained, enqueue, enqueue_all, find, push};
@@ -52,10 +52,7 @@ impl Client {
     /// answer may be outdated when the command is applied, which costs only time.
     pub(super) fn expects_page(&self, identity: &Identity, subscriptions: &[Subscription]) -> bool {
         let node = &**self.local.node();
-        if !identity.persistent
-            || is_nothing_retained(node)
-            || node.cluster_version() < since::SUBSCRIBE_CURSORS
-        {
+        if !identity.persistent || is_nothing_retained(node) {
             return false;
         }
         let mut feed = RetainedFeed::new(0);
