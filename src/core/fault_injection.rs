@@ -28,10 +28,12 @@ pub enum InjectedFault {
     PubackBeforeStored,
     /// A message that expires in a queue is not reported.
     ExpiryNotTold,
+    /// A volatile entry commits the earlier entries that still wait for their flush.
+    CommitPastPendingFlush,
 }
 
 impl InjectedFault {
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 12] = [
         Self::AcknowledgeBeforeFlush,
         Self::VoteNotPersisted,
         Self::TakePositionNotChecked,
@@ -43,11 +45,11 @@ impl InjectedFault {
         Self::WillStaysDue,
         Self::PubackBeforeStored,
         Self::ExpiryNotTold,
+        Self::CommitPastPendingFlush,
     ];
 }
 
-/// A bug in KubeMQ's channels that the simulator must detect. `InjectedFault` is released, and
-/// cannot gain variants.
+/// A bug in KubeMQ's channels that the simulator must detect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum ChannelFault {

@@ -16,10 +16,11 @@ use parking_lot::Mutex;
 use crate::env::blocking::{blocking, in_place};
 use crate::storage::LogStore;
 
+use super::early_commit::{Completion, EarlyCommit};
 use super::encoding::{decode, decode_header, encode};
 use super::entry_cache::EntryCache;
 use super::flush_delay::FlushDelay;
-use super::type_config::{Entry, LogId, Payload, TypeConfig, Vote, counted_bytes, header};
+use super::type_config::{Entry, LogId, TypeConfig, Vote, counted_bytes, header};
 
 /// Maximum entry bytes in one replication request. At least one entry is sent.
 const APPEND_BYTES_MAX: usize = 512 * 1024;
@@ -33,34 +34,8 @@ pub struct RaftLog {
     store: Arc<dyn LogStore>,
     cache: Arc<Mutex<EntryCache>>,
     appended_bytes: Arc<AtomicU64>,
-    membership: Arc<Mutex<Membership>>,
+    early_commit: Arc<Mutex<EarlyCommit>>,
     pub flush_delay: FlushDelay,
-}
-
-/// Tracks whether any other node replicates this log.
-#[derive(Debug, Default)]
-struct Membership {
-    /// The index of the last membership entry appended since startup.
-    changed_at: u64,
-    /// The index of the entry that made this node the only member, according to openraft.
-    alone_since: Option<u64>,
-}
-
-impl Membership {
-    /// Notes membership changes among new entries, which take effect at once. Returns whether this
-    /// node is still the only member.
-    fn follow(&mut self, entries: &[Entry]) -> bool {
-        let changes = entries
-            .iter()
-            .filter(|entry| matches!(entry.payload, EntryPayload::Membership(_)));
-        self.changed_at = changes
-            .map(RaftEntry::index)
-            .max()
-            .unwrap_or(0)
-            .max(self.changed_at);
-        self.alone_since
-            .is_some_and(|since| since >= self.changed_at)
-    }
 }
 
 impl RaftLog {
@@ -69,16 +44,14 @@ impl RaftLog {
             store,
             cache: Arc::default(),
             appended_bytes: Arc::default(),
-            membership: Arc::default(),
+            early_commit: Arc::default(),
             flush_delay: FlushDelay::default(),
         }
     }
 
-    /// Sets the entry since which this node is the only member. Volatile entries are then
-    /// acknowledged before they are flushed: no other replica has them, and their effect ends with
-    /// this process.
+    /// Sets the entry since which this node is the only member.
     pub fn set_alone(&self, since: Option<u64>) {
-        self.membership.lock().alone_since = since;
+        self.early_commit.lock().alone_since = since;
     }
 
     /// The last purged entry.
@@ -293,7 +266,7 @@ impl RaftLogStorage<TypeConfig> for RaftLog {
         I::IntoIter: OptionalSend,
     {
         let entries: Vec<Entry> = entries.into_iter().collect();
-        let may_wait = self.membership.lock().follow(&entries) && entries.iter().all(is_volatile);
+        let completion = self.early_commit.lock().completion(&entries);
         let mut encoded = Vec::with_capacity(entries.len());
         let mut decoded = Vec::with_capacity(entries.len());
         for entry in entries {
@@ -301,11 +274,6 @@ impl RaftLogStorage<TypeConfig> for RaftLog {
             decoded.push((entry, bytes.len()));
             encoded.push((decoded[decoded.len() - 1].0.index(), bytes));
         }
-        let pending = self.flush_delay.begin();
-        let flushed = Box::new(move |result: Result<(), crate::storage::StorageError>| {
-            drop(pending);
-            callback.io_completed(result.map_err(io::Error::other));
-        });
         {
             let mut cache = self.cache.lock();
             for (entry, size) in decoded {
@@ -315,12 +283,20 @@ impl RaftLogStorage<TypeConfig> for RaftLog {
                 cache.push(entry, counted);
             }
         }
-        if may_wait {
-            self.store.append_soon(encoded, flushed)
-        } else {
-            self.store.append(encoded, flushed)
-        }
-        .map_err(io::Error::other)
+        let Completion::AfterFlush(required) = completion else {
+            // This fails if an earlier flush has failed.
+            self.store.append_soon(encoded).map_err(io::Error::other)?;
+            callback.io_completed(Ok(()));
+            return Ok(());
+        };
+        let pending = self.flush_delay.begin();
+        let flushed = Box::new(move |result: Result<(), crate::storage::StorageError>| {
+            drop((pending, required));
+            callback.io_completed(result.map_err(io::Error::other));
+        });
+        self.store
+            .append(encoded, flushed)
+            .map_err(io::Error::other)
     }
 
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> Result<(), io::Error> {
@@ -335,18 +311,6 @@ impl RaftLogStorage<TypeConfig> for RaftLog {
         let marker = Bytes::from(encode(&log_id)?);
         self.blocking(move |store| store.purge_through(through, marker))
             .await
-    }
-}
-
-/// Whether all effects of an entry end with this process.
-fn is_volatile(entry: &Entry) -> bool {
-    match &entry.payload {
-        EntryPayload::Normal(Payload::Shard(proposal)) => {
-            proposal.batches.iter().all(|batch| batch.is_volatile)
-        }
-        EntryPayload::Normal(Payload::Meta(_) | Payload::Zones(_))
-        | EntryPayload::Blank
-        | EntryPayload::Membership(_) => false,
     }
 }
 
@@ -383,6 +347,7 @@ mod tests {
     use openraft::vote::RaftLeaderId;
 
     use super::*;
+    use crate::raft::type_config::Payload;
     use crate::storage::{Mode, Storage};
 
     fn entry(index: u64) -> Entry {
@@ -512,24 +477,6 @@ mod tests {
                 Some(Vote::new(expected.0, expected.1))
             );
         }
-    }
-
-    #[test]
-    fn a_node_counts_as_alone_until_the_next_membership_entry() {
-        let members = |index| Entry {
-            payload: EntryPayload::Membership(openraft::Membership::default()),
-            ..entry(index)
-        };
-        let mut membership = Membership::default();
-        assert!(!membership.follow(&[entry(4)]), "nobody said so");
-        membership.alone_since = Some(3);
-        assert!(membership.follow(&[entry(5)]));
-        // A joining member gets all entries from this one on, even if `alone_since` is not updated
-        // yet.
-        assert!(!membership.follow(&[entry(6), members(7)]));
-        assert!(!membership.follow(&[entry(8)]));
-        membership.alone_since = Some(7);
-        assert!(membership.follow(&[entry(9)]));
     }
 
     #[tokio::test]

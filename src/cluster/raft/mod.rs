@@ -1,6 +1,7 @@
 //! Adapters for openraft: its types and runtime, log storage over `storage`, state machines over
 //! `replica`, snapshots and RPCs.
 
+mod early_commit;
 pub mod encoding;
 pub mod entry_cache;
 pub mod estimate;

@@ -228,20 +228,9 @@ impl LogStore for FileLog {
         self.append_by(entries, flushed, Urgency::Now)
     }
 
-    fn append_soon(
-        &self,
-        entries: Vec<(u64, Bytes)>,
-        flushed: Flushed,
-    ) -> Result<(), StorageError> {
+    fn append_soon(&self, entries: Vec<(u64, Bytes)>) -> Result<(), StorageError> {
         // A failed write poisons the storage, so all later calls report it.
-        self.append_by(entries, Box::new(|_| {}), Urgency::Soon)?;
-        // No lock is held, because the callback may re-enter.
-        flushed(Ok(()));
-        Ok(())
-    }
-
-    fn flush(&self) -> Result<(), StorageError> {
-        self.flush_through(u64::MAX)
+        self.append_by(entries, Box::new(|_| {}), Urgency::Soon)
     }
 
     fn flush_through(&self, index: u64) -> Result<(), StorageError> {

@@ -25,25 +25,15 @@ pub trait LogStore: Send + Sync {
     /// Appends contiguous `(index, bytes)` entries. They are readable on return, and `flushed` is
     /// called once they are durable. Entries that do not follow the last one are refused.
     fn append(&self, entries: Vec<(u64, Bytes)>, flushed: Flushed) -> Result<(), StorageError>;
-    /// Like `append`, for entries that may be lost in a crash. `flushed` may be called before they
-    /// are durable. They are flushed with the next append, or within `SOON`. The disk always holds
-    /// a prefix of the appended entries.
-    fn append_soon(
-        &self,
-        entries: Vec<(u64, Bytes)>,
-        flushed: Flushed,
-    ) -> Result<(), StorageError> {
-        self.append(entries, flushed)
-    }
+    /// Like `append`, for entries that may be lost in a crash. They are flushed with the next
+    /// append, or within `SOON`. The disk always holds a prefix of the appended entries.
+    fn append_soon(&self, entries: Vec<(u64, Bytes)>) -> Result<(), StorageError>;
     /// **Blocks** until all appended entries are durable.
     fn flush(&self) -> Result<(), StorageError> {
-        Ok(())
+        self.flush_through(u64::MAX)
     }
     /// Like `flush`, but it need not wait for the entries after this index.
-    #[doc(hidden)]
-    fn flush_through(&self, _index: u64) -> Result<(), StorageError> {
-        self.flush()
-    }
+    fn flush_through(&self, index: u64) -> Result<(), StorageError>;
     /// Removes entries with index >= `from`, durable on return.
     fn truncate_from(&self, from: u64) -> Result<(), StorageError>;
     /// Removes entries with index <= `through`. If that is beyond the last entry, the next append

@@ -60,6 +60,14 @@ impl LogStore for MemoryLog {
         Ok(())
     }
 
+    fn append_soon(&self, entries: Vec<(u64, Bytes)>) -> Result<(), StorageError> {
+        self.append(entries, Box::new(|_| {}))
+    }
+
+    fn flush_through(&self, _: u64) -> Result<(), StorageError> {
+        Ok(())
+    }
+
     fn truncate_from(&self, from: u64) -> Result<(), StorageError> {
         self.index.lock().truncate_from(from);
         Ok(())

@@ -46,16 +46,7 @@ fn a_deferred_append_is_acknowledged_at_once_and_written_before_later_entries() 
     };
     append(&log, entries(0..1)).unwrap();
     let append_soon = |index: u64| {
-        let (done, told) = mpsc::channel();
-        log.append_soon(
-            entries(index..index + 1),
-            Box::new(move |result| done.send(result).unwrap()),
-        )
-        .unwrap();
-        assert!(
-            matches!(told.try_recv(), Ok(Ok(()))),
-            "told when the call returns"
-        );
+        log.append_soon(entries(index..index + 1)).unwrap();
         assert_eq!(log.last().unwrap(), Some((index, entry(index))));
     };
     // Flushed along with another group's append.

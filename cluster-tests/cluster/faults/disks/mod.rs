@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 
+use crate::harness::node::Node;
 use crate::harness::script::run;
 use crate::harness::trio::Trio;
 use crate::harness::{SOON, repository};
@@ -35,6 +36,10 @@ pub struct Disks(TempDir);
 impl Disks {
     /// Takes effect at each node's next start.
     pub fn of(trio: &mut Trio) -> Self {
+        Self::of_nodes(&mut trio.nodes)
+    }
+
+    pub fn of_nodes(nodes: &mut [Node]) -> Self {
         let disks = Self(
             tempfile::Builder::new()
                 .prefix("troupemq-")
@@ -42,7 +47,7 @@ impl Disks {
                 .expect("a temporary directory"),
         );
         let library = compile_library("cluster/faults/disks/delay_flush.c", disks.0.path());
-        for (index, node) in trio.nodes.iter_mut().enumerate() {
+        for (index, node) in nodes.iter_mut().enumerate() {
             let variables = [
                 ("LD_PRELOAD", library.clone()),
                 ("FLUSH_DELAY_FILE", disks.file("delay", index)),

@@ -1,8 +1,8 @@
 //! Counts the commits that a client waits for, on nodes that are far apart.
 
 use super::cluster::{Counted, SETTLE_MS};
-use super::device::{Device, Session};
 use crate::mqtt::QoS::AtLeastOnce;
+use crate::sim::clients::device::{Device, Session};
 use crate::sim::tests::test_kit::NODES;
 
 /// Runs a scenario with each node as the client's. The nodes stop before the caller asserts.

@@ -5,15 +5,14 @@
 
 mod cluster;
 mod commits;
-mod device;
 
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
 use crate::mqtt::QoS::{AtLeastOnce, ExactlyOnce};
+use crate::sim::clients::device::{Device, Session};
 
 use cluster::Counted;
-use device::{Device, Session};
 
 const LIMITS: &str = concat!(
     env!("CARGO_MANIFEST_DIR"),

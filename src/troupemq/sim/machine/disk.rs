@@ -11,9 +11,10 @@ use rand::Rng;
 use rand::rngs::StdRng;
 use tokio::sync::oneshot;
 
+use crate::cluster::clock::monotonic_ms;
 use crate::cluster::simulated;
 use crate::sim::machine::segments::{Extent, Segments};
-use crate::storage::log::{Flushed, LogStore};
+use crate::storage::log::{Flushed, LogStore, SOON};
 use crate::storage::repair::{Checked, ScanVisitor, Scanned, intact_or_error};
 use crate::storage::state::{Changes, Incoming, NewRecord, Reads, StateStore};
 use crate::storage::store::SimulatedDisk;
@@ -115,6 +116,8 @@ struct Log {
     waiting: Vec<Flushed>,
     /// Whether a call waits for the unsynced changes.
     is_awaited: bool,
+    /// When the entries from `append_soon` must be synced.
+    due_ms: Option<u64>,
 }
 
 impl LogContent {
@@ -152,9 +155,20 @@ impl Log {
 
     fn sync(&mut self) {
         self.is_awaited = false;
-        for change in self.unsynced.drain(..) {
+        self.sync_first(self.unsynced.len());
+    }
+
+    fn sync_first(&mut self, changes: usize) {
+        for change in self.unsynced.drain(..changes) {
             self.synced.apply(&change);
         }
+        if self.unsynced.is_empty() {
+            self.due_ms = None;
+        }
+    }
+
+    fn has_due_appends(&self) -> bool {
+        !self.waiting.is_empty() || self.due_ms.is_some_and(|due_ms| due_ms <= monotonic_ms())
     }
 
     fn crash(&mut self, rng: &mut StdRng) {
@@ -168,6 +182,7 @@ impl Log {
         }
         self.now = self.synced.clone();
         self.waiting.clear();
+        self.due_ms = None;
     }
 }
 
@@ -319,13 +334,13 @@ impl Disk {
         let mut is_due = !self.stall.lock().blocked.is_empty();
         for log in &self.logs {
             let log = log.lock();
-            is_due |= log.is_awaited || !log.waiting.is_empty();
+            is_due |= log.is_awaited || log.has_due_appends();
         }
         if !is_due {
             return;
         }
         self.written.lock().flushes +=
-            u64::from(self.logs.iter().any(|log| !log.lock().waiting.is_empty()));
+            u64::from(self.logs.iter().any(|log| log.lock().has_due_appends()));
         for log in &self.logs {
             let waiting = {
                 let mut log = log.lock();
@@ -499,10 +514,8 @@ impl LogHandle {
             log.sync();
         }
     }
-}
 
-impl LogStore for LogHandle {
-    fn append(&self, entries: Vec<(u64, Bytes)>, flushed: Flushed) -> Result<(), StorageError> {
+    fn append_unsynced(&self, entries: Vec<(u64, Bytes)>) -> Result<(), StorageError> {
         self.guard.check()?;
         let mut log = self.log.lock();
         if let (Some((&last, _)), Some((first, _))) =
@@ -518,7 +531,37 @@ impl LogStore for LogHandle {
             .map(|(_, entry)| entry.len() as u64)
             .sum::<u64>();
         log.change(LogChange::Append(entries));
-        log.waiting.push(flushed);
+        Ok(())
+    }
+}
+
+impl LogStore for LogHandle {
+    fn append(&self, entries: Vec<(u64, Bytes)>, flushed: Flushed) -> Result<(), StorageError> {
+        self.append_unsynced(entries)?;
+        self.log.lock().waiting.push(flushed);
+        Ok(())
+    }
+
+    fn append_soon(&self, entries: Vec<(u64, Bytes)>) -> Result<(), StorageError> {
+        self.append_unsynced(entries)?;
+        let due_ms = monotonic_ms() + u64::try_from(SOON.as_millis()).expect("a short delay");
+        self.log.lock().due_ms.get_or_insert(due_ms);
+        Ok(())
+    }
+
+    fn flush_through(&self, index: u64) -> Result<(), StorageError> {
+        self.guard.check()?;
+        let mut log = self.log.lock();
+        let is_needed = |change: &LogChange| match change {
+            LogChange::Append(entries) => entries.first().is_some_and(|(at, _)| *at <= index),
+            LogChange::Truncate(_) | LogChange::Purge(..) | LogChange::Vote(_) => false,
+        };
+        if let Some(last) = log.unsynced.iter().rposition(is_needed) {
+            // Otherwise the sync that runs the callbacks is counted.
+            self.guard.written.lock().flushes += u64::from(log.waiting.is_empty());
+            log.sync_first(last + 1);
+            self.guard.block_if_stalled();
+        }
         Ok(())
     }
 

@@ -11,6 +11,7 @@ mod resume_test;
 mod shared_queue_test;
 mod silence_test;
 mod sim_test;
+mod single_node_test;
 mod skipped_values_test;
 mod stale_disk_test;
 pub(super) mod test_kit;

@@ -143,6 +143,9 @@ fn finds(scenario: Scenario, faults: &[InjectedFault]) {
     }
 }
 
+/// See `single_node_test`.
+const ON_ONE_NODE: InjectedFault = InjectedFault::CommitPastPendingFlush;
+
 /// Defines a test per scenario, and a `match` that does not compile if a fault has no test.
 macro_rules! injected_fault_tests {
     ($($test:ident: $scenario:ident finds $($fault:ident),+;)+) => {
@@ -153,10 +156,10 @@ macro_rules! injected_fault_tests {
             }
         )+
 
-        const TESTED: &[InjectedFault] = &[$($(InjectedFault::$fault),+),+];
+        const TESTED: &[InjectedFault] = &[ON_ONE_NODE, $($(InjectedFault::$fault),+),+];
 
         const _: fn(InjectedFault) = |fault| match fault {
-            $($(InjectedFault::$fault)|+)|+ => {}
+            ON_ONE_NODE | $($(InjectedFault::$fault)|+)|+ => {}
         };
     };
 }
