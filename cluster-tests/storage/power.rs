@@ -80,5 +80,7 @@ impl Disk {
             fs::read(self.unflushed()).unwrap_or_default().is_empty(),
             "the disk kept what was not flushed"
         );
+        // ext4 flushes a file that is truncated and written again.
+        _ = fs::remove_file(self.unflushed());
     }
 }
