@@ -61,6 +61,11 @@ async fn two_nodes_serve_the_data_of_commit_d861e295() {
 }
 
 #[tokio::test]
+async fn two_nodes_serve_the_data_of_commit_8f300884() {
+    is_served("8f300884").await;
+}
+
+#[tokio::test]
 async fn old_data_has_a_grace_period_and_shows_the_member_that_its_upgrade_waits_for() {
     const WAITS: &str = "is unfinished: it waits for node1 (not connected);";
     let trio = without_node1("c9333376", |config| {

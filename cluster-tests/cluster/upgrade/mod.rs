@@ -336,6 +336,16 @@ async fn the_backup_of_commit_d861e295_is_restored() {
 }
 
 #[tokio::test]
+async fn directories_of_commit_8f300884_are_served() {
+    upgrade_copies::served(&directories_are_served("8f300884").await).await;
+}
+
+#[tokio::test]
+async fn the_backup_of_commit_8f300884_is_restored() {
+    upgrade_copies::served(&backup_is_restored("8f300884").await).await;
+}
+
+#[tokio::test]
 async fn directories_of_protocol_11_are_served() {
     upgrade_copies::served(&directories_are_served("protocol-11").await).await;
 }
