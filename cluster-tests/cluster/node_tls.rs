@@ -239,8 +239,11 @@ fn a_certificate_from_an_untrusted_ca_is_refused_and_all_nodes_warn() {
 async fn a_node_that_does_not_fit_is_refused_and_both_logs_say_why() {
     let pki = Pki::new();
     let mut trio = trio(&pki);
-    trio.nodes[0].launch();
-    trio.nodes[1].launch();
+    for node in &mut trio.nodes[..2] {
+        let policy = ("TROUPEMQ_BOOTSTRAP".to_owned(), "majority".to_owned());
+        node.env.push(policy);
+        node.launch();
+    }
     trio.nodes[0].wait_ready();
     trio.nodes[1].wait_ready();
     let right = trio.nodes[2]

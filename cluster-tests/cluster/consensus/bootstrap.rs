@@ -2,6 +2,7 @@
 
 use troupemq_mqtt::{QoS, ReasonCode};
 
+use super::set_env;
 use crate::harness::client::{Client, ConnectError, Options};
 use crate::harness::config::{Config, SHARDS, several_shards};
 use crate::harness::kit::wait_refusal;
@@ -16,6 +17,13 @@ fn assert_one_cluster(trio: &Trio) {
         ids[0].is_some() && ids.iter().all(|id| *id == ids[0]),
         "{ids:?}"
     );
+}
+
+/// Lets two of the nodes create the cluster without the third.
+fn allow_majority(trio: &mut Trio) {
+    for node in &mut trio.nodes {
+        set_env(node, "TROUPEMQ_BOOTSTRAP", "majority");
+    }
 }
 
 #[test]
@@ -35,6 +43,7 @@ fn three_nodes_started_at_once_bootstrap_one_cluster() {
 #[tokio::test]
 async fn three_nodes_started_one_by_one_bootstrap_one_cluster() {
     let mut trio = Trio::new(Weight::Cluster, |_| {});
+    allow_majority(&mut trio);
     trio.nodes[2].launch();
     let first = &trio.nodes[2];
     wait::until("the first node serves HTTP", SOON, || {
@@ -78,6 +87,19 @@ fn nodes_that_do_not_list_themselves_bootstrap_one_cluster() {
     trio.nodes[1].launch();
     trio.nodes[2].launch();
     trio.wait_ready();
+    assert_one_cluster(&trio);
+}
+
+/// As behind NAT, the first node cannot connect to the address at which the list has it. It must
+/// not take that address for a fourth node, and wait for it.
+#[test]
+fn a_node_that_cannot_reach_its_own_address_bootstraps_with_the_others() {
+    let mut trio = Trio::new(Weight::Cluster, |_| {});
+    let cluster = trio.nodes[0].config.cluster.as_mut().unwrap();
+    let closed = ports::reserve();
+    cluster.all_ports[0] = closed;
+    cluster.external_port = Some(closed);
+    trio.start_all();
     assert_one_cluster(&trio);
 }
 
@@ -157,6 +179,7 @@ fn a_node_with_another_secret_stays_outside() {
             cluster.secret = "this-is-not-the-secret-of-the-others".to_owned();
         }
     });
+    allow_majority(&mut trio);
     trio.nodes.iter_mut().for_each(Node::launch);
     trio.nodes[0].wait_ready();
     trio.nodes[1].wait_ready();

@@ -12,8 +12,8 @@ use crate::harness::permit::Weight;
 use crate::harness::trio::{Trio, cluster_id};
 use crate::harness::{SOON, http, wait};
 
-/// Longer than a majority waits for the other nodes by default.
-const PAST_THE_DEFAULT_WAIT: Duration = Duration::from_secs(12);
+/// Longer than the policy `majority` waits for the other nodes.
+const PAST_THE_MAJORITY_WAIT: Duration = Duration::from_secs(12);
 
 fn trio(policy: &str) -> Trio {
     let mut trio = Trio::new(Weight::Cluster, |_| {});
@@ -40,7 +40,7 @@ fn wait_waiting(node: &Node, words: &[&str]) {
 
 #[tokio::test]
 async fn two_nodes_that_lost_their_disks_wait_for_the_one_with_the_data() {
-    let mut trio = trio("all");
+    let mut trio = Trio::new(Weight::Cluster, |_| {});
     trio.start_all();
     wait_voters(&trio.nodes[2], 3);
     let id = cluster_id(&trio.nodes[2]);
@@ -57,9 +57,14 @@ async fn two_nodes_that_lost_their_disks_wait_for_the_one_with_the_data() {
 
     wait_waiting(
         &trio.nodes[0],
-        &["all 3 expected nodes", "node1, node2", "accept-loss"],
+        &[
+            "all 3 expected nodes",
+            "node1, node2",
+            "accept-loss",
+            "TROUPEMQ_BOOTSTRAP=majority",
+        ],
     );
-    let until = Instant::now() + PAST_THE_DEFAULT_WAIT;
+    let until = Instant::now() + PAST_THE_MAJORITY_WAIT;
     while Instant::now() < until {
         assert_eq!(
             [cluster_id(&trio.nodes[0]), cluster_id(&trio.nodes[1])],

@@ -4,7 +4,7 @@ use std::fs;
 
 use troupemq_mqtt::QoS;
 
-use super::{set_env, wait_voters};
+use super::wait_voters;
 use crate::harness::client::{Client, Options};
 use crate::harness::config::{Config, SEVERAL_SHARDS, SHARDS, several_shards};
 use crate::harness::kit::wait_refusal;
@@ -71,7 +71,6 @@ fn has_restarted(node: &Node) -> bool {
 fn launch_two_upgraded(trio: &mut Trio) {
     for node in &mut trio.nodes[..2] {
         upgrade(node);
-        set_env(node, "TROUPEMQ_BOOTSTRAP", "all");
         node.launch();
     }
     for node in &trio.nodes[..2] {

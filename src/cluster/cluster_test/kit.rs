@@ -172,6 +172,15 @@ impl TestNode {
         .await;
     }
 
+    /// Lets the connected nodes bootstrap without the missing ones, as an operator would.
+    pub async fn approve_bootstrap(&self) {
+        let approves = || self.cluster.state().approve_bootstrap();
+        wait_for("majority", approves, || {
+            format!("{:?}", self.cluster.status())
+        })
+        .await;
+    }
+
     /// A retained message: visible in the state, on every node.
     pub async fn retain(&self, topic: &str) {
         let shard = ShardId::of(topic, SHARDS);

@@ -245,7 +245,7 @@ async fn an_empty_replica_is_refilled_and_bootstraps_no_second_cluster() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_majority_bootstraps_and_the_late_node_joins() {
+async fn an_approved_majority_bootstraps_and_the_late_node_joins() {
     log();
     let plan = Plan::new(3, Mode::InMemory);
     let first = plan.start(0).await;
@@ -253,6 +253,7 @@ async fn a_majority_bootstraps_and_the_late_node_joins() {
     assert_eq!(first.cluster.status().cluster_id, None);
     assert!(!first.cluster.status().ready);
     let second = plan.start(1).await;
+    first.approve_bootstrap().await;
     first.ready().await;
     second.ready().await;
     first.retain("a").await;
@@ -323,6 +324,7 @@ async fn a_node_with_another_secret_stays_out() {
     let stranger = plan.start_with(2, stranger).await;
     let first = plan.start(0).await;
     let second = plan.start(1).await;
+    first.approve_bootstrap().await;
     first.ready().await;
     second.ready().await;
     tokio::time::sleep(Duration::from_millis(500)).await;
@@ -434,6 +436,7 @@ async fn a_node_too_far_behind_gets_a_snapshot() {
     let plan = Plan::new(3, Mode::File);
     let first = plan.start(0).await;
     let second = plan.start(1).await;
+    first.approve_bootstrap().await;
     first.ready().await;
     second.ready().await;
     for i in 0..200 {

@@ -1,15 +1,16 @@
 //! Bootstrap: creates a new cluster exactly once.
 //!
-//! Nodes without a cluster wait until a majority of the expected nodes see each other. The node
-//! with the smallest name then asks for bootstrap votes. Each node stores its vote and gives only
-//! one, so two clusters would need a node that voted twice. With a majority, the bootstrap node
+//! Nodes without a cluster wait until the expected nodes see each other. The node with the
+//! smallest name then asks for bootstrap votes. Each node stores its vote and gives only one, so
+//! two clusters would need a node that voted twice. With a majority, the bootstrap node
 //! initialises all groups with the visible nodes, draws the cluster id and notifies the others
 //! (`Control::Founded`). Only then, and only in that cluster, may they vote in Raft. A node that
 //! learns of any other cluster joins it as an empty replica, and its bootstrap vote is void.
 //!
 //! A node does not bootstrap if it has state, knows of a cluster, or has no expected node count. A
 //! node that may bootstrap alone first looks for a cluster among its configured peers. The
-//! bootstrap policy can also demand all expected nodes, or an operator (`state::bootstrap_policy`).
+//! bootstrap policy can accept a majority of the nodes, or demand an operator
+//! (`state::bootstrap_policy`).
 //!
 //! A node that has no configured number of shards restarts with that of its peers, if it differs.
 

@@ -98,6 +98,7 @@ async fn zones_follow_changes_of_the_members() {
     for (node, zone) in ["a", "a", "a", "b", "b"].into_iter().enumerate() {
         nodes.push(start(&plan, node, Some(zone)).await);
     }
+    nodes[0].approve_bootstrap().await;
     wait_voters_in(&nodes[0], "aaabb").await;
     nodes.push(start(&plan, 5, Some("c")).await);
     nodes[5].ready().await;

@@ -44,7 +44,8 @@ impl ClusterState {
         };
         Some(format!(
             "{what} (present and empty: {}); start the missing nodes or, to create a new, empty cluster, connect {} of \
-             {expected} nodes and run `troupemq cluster accept-loss --yes` on one of them",
+             {expected} nodes and run `troupemq cluster accept-loss --yes` on one of them, or start them with \
+             TROUPEMQ_BOOTSTRAP=majority",
             present.join(", "),
             expected / 2 + 1
         ))

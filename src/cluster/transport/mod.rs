@@ -145,7 +145,7 @@ pub struct Transport {
     warnings: Mutex<BTreeMap<String, RateLimited>>,
     /// Limits how often a full `warnings` is cleared.
     warnings_reset: RateLimited,
-    /// Seeds, and how many of them turned out to be this node.
+    /// Seeds other than the advertised address, and how many of them turned out to be this node.
     seeds: AtomicUsize,
     own_seeds: AtomicUsize,
     /// The last DNS answer held only this node's addresses.
@@ -213,7 +213,8 @@ impl Transport {
         if let Some(tls) = &self.tls {
             tokio::spawn(tls::watch(Arc::clone(tls), self.cancel.clone()));
         }
-        self.seeds.store(seeds.len(), Ordering::Relaxed);
+        let others = seeds.iter().filter(|seed| **seed != self.address);
+        self.seeds.store(others.count(), Ordering::Relaxed);
         for seed in seeds {
             tokio::spawn(seed::watch(Arc::clone(self), seed.clone()));
         }
@@ -562,7 +563,7 @@ impl Transport {
     }
 
     /// The number of seeds that may be other nodes. A seed counts until this node finds itself
-    /// there.
+    /// there. The advertised address never counts, because a node behind NAT may not reach it.
     pub fn other_seeds(&self) -> usize {
         self.seeds
             .load(Ordering::Relaxed)

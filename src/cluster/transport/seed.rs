@@ -24,7 +24,9 @@ pub(super) async fn watch(transport: Arc<Transport>, seed: String) {
         biased;
         () = cancel.cancelled() => {}
         () = probe(&transport, &seed) => {
-            transport.own_seeds.fetch_add(1, Ordering::Relaxed);
+            if seed != transport.address {
+                transport.own_seeds.fetch_add(1, Ordering::Relaxed);
+            }
         }
     }
 }

@@ -24,9 +24,9 @@ const SECONDS_MAX: u64 = 7 * 86_400;
 #[non_exhaustive]
 pub enum Bootstrap {
     /// When a majority of the expected nodes have waited a while for the rest.
-    #[default]
     Majority,
     /// When all expected nodes are present, or an operator accepts the loss of the others' data.
+    #[default]
     All,
     /// Only when an operator accepts the loss of the previous cluster's data.
     Manual,
@@ -177,7 +177,7 @@ mod tests {
             Ok(MembershipPolicy::default())
         );
         for (bootstrap, demote, expected, seconds) in [
-            ("", " ", Bootstrap::Majority, None),
+            ("", " ", Bootstrap::All, None),
             ("majority", "0", Bootstrap::Majority, None),
             (" ALL ", "30", Bootstrap::All, Some(30)),
             ("manual", "604800", Bootstrap::Manual, Some(604_800)),

@@ -69,7 +69,7 @@ pub(super) fn cluster(folder: &Path, address: &str) -> String {
     format!(
         "\
 Open port 7000 between the nodes, and start each. They wait for each other:
-  TROUPEMQ_BOOTSTRAP=all troupemq start --config {config}
+  troupemq start --config {config}
 
 In another terminal on one node, check the cluster, add a device and publish with its login:
   troupemq cluster status
@@ -87,18 +87,18 @@ pub(super) fn secure_cluster(folder: &Path, nodes: &[String], host: Option<&str>
     let [password, ca] = [PASSWORD, CA_CERTIFICATE].map(|name| quoted(&folder.join(name)));
     let (bootstrap, advice) = match host {
         Some(_) => (
-            "all",
-            "Set TROUPEMQ_BOOTSTRAP=manual instead if node1 keeps the data of a single node, and for all later starts.\nNodes without data then create no empty cluster.",
+            "",
+            "Set TROUPEMQ_BOOTSTRAP=manual if node1 keeps the data of a single node, and for all later starts.\nNodes without data then create no empty cluster.",
         ),
         None => (
-            "manual",
-            "On node1, --data must be the data directory of the single node. The others copy its data.\nTo begin without data, set TROUPEMQ_BOOTSTRAP=all for the first start.",
+            "TROUPEMQ_BOOTSTRAP=manual ",
+            "On node1, --data must be the data directory of the single node. The others copy its data.\nTo begin without data, leave TROUPEMQ_BOOTSTRAP out of the first start.",
         ),
     };
     let starts: Vec<String> = (1..).zip(nodes).map(|(number, node): (usize, _)| {
         let own = folder.join(format!("node{number}"));
         let [own, config] = [quoted(&own), quoted(&own.join(CONFIG))];
-        format!("Copy {own} to {node}, and start the node there:\n  TROUPEMQ_BOOTSTRAP={bootstrap} troupemq start --config {config} --data data\n")
+        format!("Copy {own} to {node}, and start the node there:\n  {bootstrap}troupemq start --config {config} --data data\n")
     }).collect();
     let starts = starts.concat();
     let device = first_device(&format!(
