@@ -1,10 +1,10 @@
-//! Bytes that change on their way between nodes without TLS.
+//! Bytes that change on their way between nodes.
 
 use troupemq_mqtt::{QoS, ReasonCode};
 
 use crate::harness::client::{Client, Options};
 use crate::harness::permit::Weight;
-use crate::harness::wire::{FRAGILE, WiredTrio};
+use crate::harness::wire::{FRAGILE_BYTES, WiredTrio};
 use crate::harness::{SOON, wait};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -12,6 +12,7 @@ async fn a_payload_that_is_damaged_between_nodes_is_sent_again() {
     let wired = WiredTrio::ready(Weight::Cluster, |_| {}).await;
     let trio = &wired.trio;
     let mut publisher = Client::connect(trio.mqtt(0), &Options::v5("publisher")).await;
+    let payload = vec![b'x'; FRAGILE_BYTES];
     // The first message goes straight to the subscriber's node, and the second through the Raft
     // log.
     for (topic, options) in [
@@ -22,10 +23,10 @@ async fn a_payload_that_is_damaged_between_nodes_is_sent_again() {
         subscriber.subscribe(topic, QoS::AtLeastOnce).await;
         wired.damage(2);
         assert_eq!(
-            publisher.publish(topic, FRAGILE, QoS::AtLeastOnce).await,
+            publisher.publish(topic, &payload, QoS::AtLeastOnce).await,
             ReasonCode::Success
         );
-        assert_eq!(subscriber.message().await.payload, FRAGILE, "{topic}");
+        assert_eq!(subscriber.message().await.payload, payload, "{topic}");
         assert_eq!(wired.damage(0), 0, "{topic}: two copies were damaged");
     }
     wait::until("the receiver logs the damage", SOON, || {

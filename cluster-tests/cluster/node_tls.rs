@@ -14,6 +14,7 @@ use crate::harness::kit::wait_refusal;
 use crate::harness::node::Node;
 use crate::harness::permit::Weight;
 use crate::harness::trio::{Trio, alive};
+use crate::harness::wire::WiredTrio;
 use crate::harness::{SOON, wait};
 use crate::mqtt::transports::pki::Pki;
 
@@ -74,6 +75,42 @@ fn links(node: &Node) -> Vec<bool> {
         .filter(|line| line.contains("peer link is up"))
         .map(|line| line.contains("encrypted=true"))
         .collect()
+}
+
+/// Waits until each node has both links to both peers, with TLS.
+pub fn wait_links_encrypted(trio: &Trio) {
+    for node in &trio.nodes {
+        wait::until("four links are encrypted", SOON, || {
+            let is_encrypted = |(key, value): &(String, f64)| {
+                key.starts_with("troupemq_peer_link_encrypted{") && *value == 1.0
+            };
+            (node.metrics().into_iter().filter(is_encrypted).count() == 4).then_some(())
+        });
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_capture_between_nodes_without_settings_has_no_payload() {
+    let wired = WiredTrio::ready(Weight::Cluster, |_| {}).await;
+    let trio = &wired.trio;
+    let payload = "confidential".repeat(1000);
+    wired.capture();
+    let mut publisher = Client::connect(trio.mqtt(0), &Options::v5("publisher")).await;
+    for (topic, options) in [
+        ("direct", Options::v5("confidential-1")),
+        ("stored", Options::v5("confidential-2").persistent()),
+    ] {
+        let mut subscriber = Client::connect(trio.mqtt(1), &options).await;
+        subscriber.subscribe(topic, QoS::AtLeastOnce).await;
+        publisher
+            .publish(topic, payload.as_bytes(), QoS::AtLeastOnce)
+            .await;
+        assert_eq!(subscriber.text().await, payload);
+    }
+    let capture = wired.capture();
+    assert!(capture.len() > 2 * payload.len(), "{}", capture.len());
+    assert!(!String::from_utf8_lossy(&capture).contains("confidential"));
+    wait_links_encrypted(trio);
 }
 
 /// The certificate presented on a node's cluster port, or `None` if this authority did not sign it.
@@ -255,7 +292,6 @@ async fn a_node_that_does_not_fit_is_refused_and_both_logs_say_why() {
         .clone();
     let files = pki.path();
     let own = ["node3".to_owned()];
-    let plain = "the connecting node does not use TLS, but the accepting node requires it";
     let wrong = |trio: &mut Trio, transport: &str, own_log: &[&[&str]], others_log: &[&[&str]]| {
         trio.nodes[2]
             .config
@@ -275,25 +311,14 @@ async fn a_node_that_does_not_fit_is_refused_and_both_logs_say_why() {
         assert_eq!(alive(&trio.nodes[0]), 2);
         trio.nodes[2].kill();
     };
-    // The node both opens and accepts connections.
-    let none = "the connecting node uses TLS, but the accepting node does not";
-    let others = [
-        &["WARN", "refused: ", plain][..],
-        &["WARN", "refused by the peer", none],
-    ];
     wrong(
         &mut trio,
         "",
-        &[
-            &[
-                "WARN",
-                "peer connection refused",
-                "refused by the peer",
-                plain,
-            ],
-            &["WARN", "refused: ", none],
-        ],
-        &others,
+        &[&[
+            "WARN",
+            "the peer refuses the certificate of this node: it is missing; configure",
+        ]],
+        &[&["WARN", "the certificate of the peer is missing"]],
     );
 
     put(files, "node3", pki.node_until(&own, 2020));
@@ -359,11 +384,10 @@ async fn a_node_that_does_not_fit_is_refused_and_both_logs_say_why() {
 }
 
 #[tokio::test]
-async fn a_cluster_goes_from_plain_to_tls_one_node_at_a_time() {
+async fn a_cluster_adds_certificates_one_node_at_a_time() {
     let pki = Pki::new();
     issue(&pki, pki.path());
     let mut trio = Trio::ready(Weight::Cluster);
-    assert!(links(&trio.nodes[0]).iter().all(|encrypted| !encrypted));
     for more in [OPTIONAL, ""] {
         for node in 0..3 {
             let mut client =
@@ -377,26 +401,11 @@ async fn a_cluster_goes_from_plain_to_tls_one_node_at_a_time() {
             assert_eq!(client.text().await, "x");
             trio.wait_ready_one(node);
             client.disconnect().await;
-            if node == 0 && more == OPTIONAL {
-                let status = trio.nodes[0].status().expect("an answer");
-                assert!(
-                    status["warnings"].to_string().contains("is not encrypted"),
-                    "{status}"
-                );
-            }
+            assert!(links(&trio.nodes[node]).iter().all(|encrypted| *encrypted));
         }
     }
+    wait_links_encrypted(&trio);
     for node in &trio.nodes {
-        // The last node found all peers using TLS, and the earlier nodes connected to it with TLS.
-        assert!(
-            links(node).iter().rev().take(2).all(|encrypted| *encrypted),
-            "{}",
-            node.name
-        );
-        let status = node.status().expect("an answer");
-        assert!(
-            !status["warnings"].to_string().contains("is not encrypted"),
-            "{status}"
-        );
+        assert!(shown(&pki, node).await.is_some(), "{}", node.name);
     }
 }

@@ -1,9 +1,9 @@
 //! TCP proxies between nodes that can be cut like a cable: connections stay open, but no data
-//! passes. They can also damage data.
+//! passes. They can also record and damage data.
 
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, tcp};
@@ -13,8 +13,32 @@ use super::config::Config;
 use super::permit::Weight;
 use super::trio::Trio;
 
-/// The bytes that [`WiredTrio::damage`] changes.
-pub const FRAGILE: &[u8] = b"fragile";
+/// [`WiredTrio::damage`] changes reads of at least this size, which only a large payload causes.
+pub const FRAGILE_BYTES: usize = 12_000;
+
+/// What all wires of a cluster do with the bytes that they forward.
+#[derive(Default)]
+struct Tap {
+    damage: AtomicUsize,
+    capture: Mutex<Option<Vec<u8>>>,
+}
+
+impl Tap {
+    fn pass(&self, bytes: &mut [u8]) {
+        if let Some(capture) = &mut *self.capture.lock().expect("no panic") {
+            capture.extend_from_slice(bytes);
+        }
+        let take = |left: usize| left.checked_sub(1);
+        if bytes.len() >= FRAGILE_BYTES
+            && self
+                .damage
+                .try_update(Ordering::Relaxed, Ordering::Relaxed, take)
+                .is_ok()
+        {
+            bytes[FRAGILE_BYTES / 2] ^= 1;
+        }
+    }
+}
 
 /// Forwards traffic from one node to another, unless it is cut.
 pub struct Wire {
@@ -23,7 +47,7 @@ pub struct Wire {
 }
 
 impl Wire {
-    async fn to(port: u16, damage: Arc<AtomicUsize>) -> Self {
+    async fn to(port: u16, tap: Arc<Tap>) -> Self {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))
             .await
             .expect("a port");
@@ -33,7 +57,7 @@ impl Wire {
         let is_cut = cut.subscribe();
         tokio::spawn(async move {
             while let Ok((from, _)) = listener.accept().await {
-                tokio::spawn(forward(from, target, is_cut.clone(), Arc::clone(&damage)));
+                tokio::spawn(forward(from, target, is_cut.clone(), Arc::clone(&tap)));
             }
         });
         Self { port: own, cut }
@@ -44,7 +68,7 @@ async fn forward(
     from: TcpStream,
     target: SocketAddr,
     is_cut: watch::Receiver<bool>,
-    damage: Arc<AtomicUsize>,
+    tap: Arc<Tap>,
 ) {
     whole(&is_cut).await;
     let Ok(to) = TcpStream::connect(target).await else {
@@ -53,8 +77,8 @@ async fn forward(
     let (from_read, from_write) = from.into_split();
     let (to_read, to_write) = to.into_split();
     tokio::select! {
-        () = pump(from_read, to_write, is_cut.clone(), &damage) => {}
-        () = pump(to_read, from_write, is_cut, &damage) => {}
+        () = pump(from_read, to_write, is_cut.clone(), &tap) => {}
+        () = pump(to_read, from_write, is_cut, &tap) => {}
     }
 }
 
@@ -66,23 +90,12 @@ async fn pump(
     mut from: tcp::OwnedReadHalf,
     mut to: tcp::OwnedWriteHalf,
     is_cut: watch::Receiver<bool>,
-    damage: &AtomicUsize,
+    tap: &Tap,
 ) {
     let mut buffer = vec![0; 16 * 1024];
     while let Ok(count @ 1..) = from.read(&mut buffer).await {
         whole(&is_cut).await;
-        if damage.load(Ordering::Relaxed) > 0
-            && let Some(at) = buffer[..count]
-                .windows(FRAGILE.len())
-                .position(|bytes| bytes == FRAGILE)
-            && damage
-                .try_update(Ordering::Relaxed, Ordering::Relaxed, |left| {
-                    left.checked_sub(1)
-                })
-                .is_ok()
-        {
-            buffer[at] ^= 1;
-        }
+        tap.pass(&mut buffer[..count]);
         if to.write_all(&buffer[..count]).await.is_err() {
             return;
         }
@@ -94,7 +107,7 @@ pub struct WiredTrio {
     pub trio: Trio,
     /// `wires[a][b]` carries the connections that `a` opens to `b`.
     wires: Vec<Vec<Wire>>,
-    damage: Arc<AtomicUsize>,
+    tap: Arc<Tap>,
 }
 
 impl WiredTrio {
@@ -107,11 +120,11 @@ impl WiredTrio {
             .map(|node| node.config.cluster.as_ref().expect("a cluster").port)
             .collect();
         let mut wires = Vec::new();
-        let damage = Arc::default();
+        let tap = Arc::default();
         for node in &mut trio.nodes {
             let mut row = Vec::new();
             for port in &ports {
-                row.push(Wire::to(*port, Arc::clone(&damage)).await);
+                row.push(Wire::to(*port, Arc::clone(&tap)).await);
             }
             let cluster = node.config.cluster.as_mut().expect("a cluster");
             cluster.all_ports = row.iter().map(|wire| wire.port).collect();
@@ -120,17 +133,19 @@ impl WiredTrio {
             wires.push(row);
         }
         trio.start_all();
-        Self {
-            trio,
-            wires,
-            damage,
-        }
+        Self { trio, wires, tap }
     }
 
-    /// Flips a bit in the next `count` copies of [`FRAGILE`] on any wire. Returns how many of the
-    /// previous count were left.
+    /// Flips a bit in the next `count` large payloads on any wire. Returns how many of the previous
+    /// count were left.
     pub fn damage(&self, count: usize) -> usize {
-        self.damage.swap(count, Ordering::Relaxed)
+        self.tap.damage.swap(count, Ordering::Relaxed)
+    }
+
+    /// Starts to record the bytes on all wires. Returns those since the previous call.
+    pub fn capture(&self) -> Vec<u8> {
+        let mut capture = self.tap.capture.lock().expect("no panic");
+        capture.replace(Vec::new()).unwrap_or_default()
     }
 
     /// Cuts or restores the link between two nodes.

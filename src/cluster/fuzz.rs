@@ -17,6 +17,7 @@ use serde::de::DeserializeOwned;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::protocol::version::{VERSION_MAX, VERSION_MIN};
+use crate::transport::channel::Channel;
 use crate::transport::frame::{Class, Framing, Inbound, Outbound, frame};
 use crate::transport::handshake::{self, Introduction};
 use troupemq_core::draw::Draw;
@@ -69,6 +70,7 @@ fn handshake_fails(bytes: &[u8]) {
     let us = || Introduction {
         version: 0,
         cluster_version: 0,
+        is_encrypted: false,
         name: "n".to_owned(),
         address: "n:1".to_owned(),
         incarnation: 1,
@@ -80,7 +82,9 @@ fn handshake_fails(bytes: &[u8]) {
         sends: bytes,
         got: 0,
     };
-    let outcome = handshake::accept(&mut peer, us(), "secret", ALL, |_| Ok(())).now_or_never();
+    let channel = Channel::SIMULATED;
+    let outcome =
+        handshake::accept(&mut peer, &channel, us(), "secret", ALL, |_| Ok(())).now_or_never();
     assert_matches!(outcome, Some(Err(_)));
     // An unauthenticated peer gets only a few small frames.
     assert!(peer.got <= 4096);
@@ -88,7 +92,8 @@ fn handshake_fails(bytes: &[u8]) {
         sends: bytes,
         got: 0,
     };
-    let outcome = handshake::dial(&mut peer, us(), Class::Messages, "secret", ALL).now_or_never();
+    let outcome =
+        handshake::dial(&mut peer, &channel, us(), Class::Messages, "secret", ALL).now_or_never();
     assert_matches!(outcome, Some(Err(_)));
     assert!(peer.got <= 4096);
 }

@@ -61,7 +61,7 @@ pub use membership::leave::LeaveError;
 pub use membership::removal::RemoveError;
 pub use protocol::ids::node_id;
 pub use protocol::peer_message::{self, PeerMessage, QueueReading, StreamPosition};
-pub use protocol::version::Protocol;
+pub use protocol::version::{ENCRYPTED_LINKS, Protocol};
 #[doc(hidden)]
 pub use raft::state_machine::purge_mark_of;
 pub use settings::{ClusterSettings, Dns};

@@ -233,7 +233,7 @@ async fn prometheus_watches_three_nodes_and_sees_one_fail() {
     prometheus.wait_for("count(troupemq_shared_subscription_backlog_messages)", 3.0);
     // Each node has two classes of links to each of two peers.
     prometheus.wait_for("sum(troupemq_peer_link_up)", 12.0);
-    prometheus.wait_for("sum(troupemq_peer_link_encrypted)", 0.0);
+    prometheus.wait_for("sum(troupemq_peer_link_encrypted)", 12.0);
     for moves in [
         "min(troupemq_peer_link_sent_bytes_total) > bool 0",
         "min(troupemq_storage_flush_duration_seconds_count) > bool 0",

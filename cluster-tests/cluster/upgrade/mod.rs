@@ -770,6 +770,7 @@ async fn roll_under_load(trio: &mut Trio, fill_more: impl AsyncFnOnce(&Trio), ki
         trio.wait_ready_one(1);
         wait_traffic("after a restart with the new cluster version");
     }
+    super::node_tls::wait_links_encrypted(trio);
     _ = stop.send(());
     let acknowledged = load.await.unwrap();
     let mut last = Client::connect(trio.mqtt(1), &Options::v5("last")).await;

@@ -4,6 +4,7 @@ use std::fs;
 use std::process::Command;
 
 use super::pki::Pki;
+use crate::cluster::upgrade::unpack;
 use crate::harness::node::Node;
 use crate::harness::permit::Weight;
 use crate::harness::script::run;
@@ -13,22 +14,12 @@ use crate::harness::{SOON, wait};
 const VERSIONS: [&str; 2] = ["tls1_2", "tls1_3"];
 const CONNECT_AND_DISCONNECT: &[u8] = b"\x10\x0D\0\x04MQTT\x04\x02\0\0\0\x01m\xE0\0";
 
-/// Three nodes that require client certificates. `is_optional` is for TLS between the nodes, which
-/// `None` turns off.
-fn trio(pki: &Pki, is_optional: Option<bool>) -> Trio {
-    let (certificate, key) = pki.node(&["node1", "node2", "node3"].map(str::to_owned));
-    fs::write(pki.path().join("node.pem"), certificate + &key).unwrap();
+/// Three nodes that require client certificates, with no settings for the links between them.
+fn trio(pki: &Pki) -> Trio {
     fs::write(pki.path().join("packets"), CONNECT_AND_DISCONNECT).unwrap();
     pki.client_files("car");
-    let files = pki.path().display();
-    Trio::ready_with(Weight::Cluster, |config| {
+    Trio::new(Weight::Cluster, |config| {
         config.listeners = super::config(pki, "REQUIRED", SOON).listeners;
-        if let Some(is_optional) = is_optional {
-            config.cluster.as_mut().unwrap().transport = format!(
-                "<tls><keystore><path>{files}/node.pem</path></keystore>\
-                 <truststore><path>{files}/ca.pem</path></truststore><optional>{is_optional}</optional></tls>"
-            );
-        }
     })
 }
 
@@ -69,7 +60,8 @@ fn wait_until_resumed(pki: &Pki, node: &Node) {
 #[test]
 fn every_node_accepts_a_ticket_after_its_issuer_has_died_or_restarted() {
     let pki = Pki::new();
-    let mut trio = trio(&pki, Some(false));
+    let mut trio = trio(&pki);
+    trio.start_all();
     save_tickets(&pki, &trio.nodes[0]);
     wait_until_resumed(&pki, &trio.nodes[1]);
     trio.nodes[0].kill();
@@ -79,18 +71,22 @@ fn every_node_accepts_a_ticket_after_its_issuer_has_died_or_restarted() {
     wait_until_resumed(&pki, &trio.nodes[0]);
 }
 
+/// The first node is away, so the upgrade stays unfinished, and its links could be plaintext.
 #[test]
-fn ticket_keys_stay_on_their_node_unless_links_require_tls() {
-    for is_optional in [None, Some(true)] {
-        let pki = Pki::new();
-        let trio = trio(&pki, is_optional);
-        save_tickets(&pki, &trio.nodes[0]);
-        wait_until_resumed(&pki, &trio.nodes[0]);
-        for version in VERSIONS {
-            let is_resumed = wait::until("another node answers", SOON, || {
-                connect(&pki, &trio.nodes[1], version, "-sess_in")
-            });
-            assert!(!is_resumed, "{version}, optional: {is_optional:?}");
-        }
+fn ticket_keys_stay_on_their_node_while_a_member_may_run_the_previous_release() {
+    let pki = Pki::new();
+    let mut trio = trio(&pki);
+    for node in &mut trio.nodes[1..] {
+        unpack("protocol-11", node);
+        node.launch();
+    }
+    trio.nodes[1..].iter_mut().for_each(Node::wait_ready);
+    save_tickets(&pki, &trio.nodes[1]);
+    wait_until_resumed(&pki, &trio.nodes[1]);
+    for version in VERSIONS {
+        let is_resumed = wait::until("another node answers", SOON, || {
+            connect(&pki, &trio.nodes[2], version, "-sess_in")
+        });
+        assert!(!is_resumed, "{version}");
     }
 }

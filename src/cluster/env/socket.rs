@@ -10,15 +10,17 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWrite, BufReader, ReadBuf};
 use tokio::net::{TcpListener, TcpStream, tcp};
 #[cfg(feature = "sim")]
 use tokio::{io::DuplexStream, sync::mpsc};
 use tokio_rustls::TlsStream;
 
-use crate::config::tls::names;
 #[cfg(feature = "sim")]
 use crate::env::simulated;
+
+/// rustls asks for 4 KiB at a time, which would take four system calls for each full record.
+const TLS_READ_BYTES: usize = 64 * 1024;
 
 /// Where peers are accepted.
 pub enum Listener {
@@ -31,7 +33,7 @@ pub enum Listener {
 pub enum Stream {
     Tcp(TcpStream),
     /// Over TCP, or nested in the TLS connection to a relay.
-    Tls(Box<TlsStream<Self>>),
+    Tls(Box<TlsStream<BufReader<Self>>>),
     /// The flag says whether to discard undelivered data when the stream is dropped.
     #[cfg(feature = "sim")]
     Simulated(DuplexStream, Arc<AtomicBool>),
@@ -55,7 +57,7 @@ pub enum Writing {
 
 /// A TLS session shared by the two halves of a connection. One task polls both, so the lock is
 /// uncontended.
-pub struct Shared(Arc<Mutex<TlsStream<Stream>>>);
+pub struct Shared(Arc<Mutex<TlsStream<BufReader<Stream>>>>);
 
 impl Listener {
     pub async fn bind(address: SocketAddr) -> io::Result<Self> {
@@ -98,32 +100,22 @@ impl Stream {
     pub fn tcp(&self) -> Option<&TcpStream> {
         match self {
             Self::Tcp(stream) => Some(stream),
-            Self::Tls(stream) => stream.get_ref().0.tcp(),
+            Self::Tls(stream) => stream.get_ref().0.get_ref().tcp(),
             #[cfg(feature = "sim")]
             Self::Simulated(..) => None,
         }
     }
 
-    pub fn is_encrypted(&self) -> bool {
-        matches!(self, Self::Tls(_))
-    }
-
-    /// Names that the peer's certificate is for; `None` on a connection without TLS.
-    pub fn peer_names(&self) -> Option<Vec<String>> {
-        let Self::Tls(stream) = self else { return None };
-        let shown = stream
-            .get_ref()
-            .1
-            .peer_certificates()
-            .and_then(|chain| chain.first());
-        Some(shown.map_or_else(Vec::new, |own| names::of(own)))
+    /// Adds the read buffer that goes below a TLS session.
+    pub(crate) fn buffered(self) -> BufReader<Self> {
+        BufReader::with_capacity(TLS_READ_BYTES, self)
     }
 
     /// Disables Nagle's algorithm.
     pub fn set_nodelay(&self) -> io::Result<()> {
         match self {
             Self::Tcp(stream) => stream.set_nodelay(true),
-            Self::Tls(stream) => stream.get_ref().0.set_nodelay(),
+            Self::Tls(stream) => stream.get_ref().0.get_ref().set_nodelay(),
             #[cfg(feature = "sim")]
             Self::Simulated(..) => Ok(()),
         }
@@ -161,7 +153,7 @@ impl Writing {
             Self::Tcp(write) => {
                 socket2::SockRef::from(write.as_ref()).set_linger(Some(Duration::ZERO))
             }
-            Self::Tls(Shared(stream)) => match stream.lock().get_ref().0.tcp() {
+            Self::Tls(Shared(stream)) => match stream.lock().get_ref().0.get_ref().tcp() {
                 Some(socket) => socket2::SockRef::from(socket).set_linger(Some(Duration::ZERO)),
                 None => Ok(()),
             },

@@ -152,8 +152,7 @@ pub fn warnings(node: &ClusterState) -> Vec<String> {
         .flat_map(|transport| transport.plain_peers());
     let plain = plain.map(|peer| {
         format!(
-            "traffic from {} to {peer} is not encrypted: that node has no TLS, and <cluster><transport><tcp><tls><optional> \
-             is set here",
+            "traffic from {} to {peer} is not encrypted: that node runs an older release; upgrade it",
             node.settings.node_name
         )
     });

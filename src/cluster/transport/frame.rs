@@ -15,6 +15,7 @@ use std::io;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio_rustls::rustls;
 
 use crate::protocol::codec::{decode, decode_small, encode_behind};
 use crate::protocol::control::{Control, Progress};
@@ -171,8 +172,11 @@ pub(super) fn log_damage(peer: &str, ended: &io::Result<()>) {
     }
 }
 
+/// On an encrypted link, TLS notices the damage before the checks of a frame do.
 fn is_damage(error: &io::Error) -> bool {
-    error.get_ref().is_some_and(|inner| inner.is::<Damaged>())
+    error.get_ref().is_some_and(|inner| {
+        inner.is::<Damaged>() || matches!(inner.downcast_ref(), Some(rustls::Error::DecryptError))
+    })
 }
 
 /// Encodes a value as one frame, without checks.

@@ -10,7 +10,7 @@
 //!
 //! The secret is never sent. The nonces bind each proof to one connection, and the role strings
 //! prevent reflection. The dialer authenticates first, so an attacker who dials learns nothing
-//! derived from the secret.
+//! derived from the secret. The proofs also cover the TLS session (`channel`).
 
 use std::io;
 
@@ -26,6 +26,7 @@ use crate::protocol::codec::encode;
 use crate::protocol::version::{VERSION_MIN, is_supported};
 use crate::replica::Incarnation;
 
+use super::channel::Channel;
 use super::frame::{Class, read_handshake_frame, write_frame};
 
 /// The `shards` of a dialer that only asks for the acceptor's number. It ends the handshake before
@@ -52,6 +53,9 @@ pub struct Introduction {
     /// an acceptor.
     #[serde(skip)]
     pub cluster_version: u16,
+    /// Whether the connection has TLS from this node to the peer.
+    #[serde(skip)]
+    pub is_encrypted: bool,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -97,7 +101,7 @@ pub enum Refusal {
         ours_min: u16,
         ours_max: u16,
     },
-    #[error("the cluster secrets differ")]
+    #[error("the cluster secrets differ, or a proxy between the nodes ends TLS")]
     Secret,
     #[error(
         "the connecting node belongs to cluster {dialer}, but the accepting node to cluster {acceptor}"
@@ -117,13 +121,12 @@ pub enum Refusal {
     // The variants below were added with TLS. They are sent only to nodes that know them, or
     // signalled by other means.
     #[error(
-        "the connecting node does not use TLS, but the accepting node requires it; configure <cluster><transport><tcp><tls> \
-         on all nodes, or on none"
+        "the connecting node does not use TLS, but the accepting node requires a certificate; configure \
+         <cluster><transport><tcp><tls> on all nodes, or on none"
     )]
     Plain,
     #[error(
-        "the connecting node uses TLS, but the accepting node does not; configure <cluster><transport><tcp><tls> on all \
-         nodes, or on none"
+        "the connecting node requires TLS, but the accepting node runs an older release without it; upgrade that node"
     )]
     Tls,
     #[error(
@@ -135,6 +138,11 @@ pub enum Refusal {
         found: String,
         allowed: String,
     },
+    /// Sent only if the negotiated version has `ENCRYPTED_LINKS`.
+    #[error(
+        "the connection has no TLS, although both nodes support it; remove whatever blocks TLS between them"
+    )]
+    Downgrade,
 }
 
 /// Why a handshake failed.
@@ -142,9 +150,6 @@ pub enum Refusal {
 pub enum HandshakeError {
     #[error("{0}")]
     Io(#[from] io::Error),
-    /// The peer's release has no TLS support, or the peer is stopping.
-    #[error("the connection ended in the TLS handshake: {0}")]
-    Ended(io::Error),
     #[error("the certificate of the peer {fault}; at the peer, {}", .fault.remedy())]
     Certificate { fault: Fault },
     #[error("the peer refuses the certificate of this node: it {fault}; {}", .fault.remedy())]
@@ -160,6 +165,7 @@ pub enum HandshakeError {
 /// Runs the dialer's side. Returns the peer's identity.
 pub async fn dial<S: AsyncRead + AsyncWrite + Unpin>(
     stream: &mut S,
+    channel: &Channel,
     us: Introduction,
     class: Class,
     secret: &str,
@@ -184,13 +190,16 @@ pub async fn dial<S: AsyncRead + AsyncWrite + Unpin>(
     if !versions.accepts(version) {
         return Err(HandshakeError::Refused(versions.refusal(version, version)));
     }
+    let binding = channel
+        .binding(version)
+        .ok_or(HandshakeError::Refused(Refusal::Downgrade))?;
     if hello.who.shards == SHARDS_UNKNOWN {
         return Err(HandshakeError::RefusedByPeer(Refusal::Shards {
             dialer: SHARDS_UNKNOWN,
             acceptor: who.shards,
         }));
     }
-    let transcript = transcript(&hello, version, &who, &nonce)?;
+    let transcript = transcript(&hello, version, &who, &nonce, binding)?;
     write_frame(
         stream,
         &Proof {
@@ -200,7 +209,11 @@ pub async fn dial<S: AsyncRead + AsyncWrite + Unpin>(
     .await?;
     match read_handshake_frame(stream).await? {
         Verdict::Welcome { mac } if verify(secret, "acceptor", &transcript, &mac) => {
-            Ok(Introduction { version, ..who })
+            Ok(Introduction {
+                version,
+                is_encrypted: channel.is_encrypted(),
+                ..who
+            })
         }
         Verdict::Welcome { .. } => Err(HandshakeError::Refused(Refusal::Secret)),
         Verdict::Refused(refusal) => Err(HandshakeError::RefusedByPeer(refusal)),
@@ -211,6 +224,7 @@ pub async fn dial<S: AsyncRead + AsyncWrite + Unpin>(
 /// still refuse an authenticated peer.
 pub async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
     stream: &mut S,
+    channel: &Channel,
     us: Introduction,
     secret: &str,
     versions: Versions,
@@ -219,11 +233,15 @@ pub async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
     let hello: Hello = read_handshake_frame(stream).await?;
     let Some(version) = versions.common(&hello) else {
         let refusal = versions.refusal(hello.version_min, hello.version_max);
-        write_frame(stream, &Challenge::Refused(refusal.clone())).await?;
+        refuse(stream, refusal.clone()).await?;
         return Err(HandshakeError::Refused(refusal));
     };
+    let Some(binding) = channel.binding(version) else {
+        refuse(stream, Refusal::Downgrade).await?;
+        return Err(HandshakeError::Refused(Refusal::Downgrade));
+    };
     let nonce: [u8; 32] = random::random();
-    let transcript = transcript(&hello, version, &us, &nonce)?;
+    let transcript = transcript(&hello, version, &us, &nonce, binding)?;
     write_frame(
         stream,
         &Challenge::Challenge {
@@ -252,6 +270,7 @@ pub async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
                 Introduction {
                     version,
                     cluster_version: hello.version_min,
+                    is_encrypted: channel.is_encrypted(),
                     ..hello.who
                 },
                 hello.class,
@@ -264,7 +283,7 @@ pub async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
     }
 }
 
-/// Refuses a dialer before reading its `Hello`.
+/// Refuses a dialer in place of the challenge.
 pub async fn refuse<S: AsyncWrite + Unpin>(stream: &mut S, refusal: Refusal) -> io::Result<()> {
     write_frame(stream, &Challenge::Refused(refusal)).await
 }
@@ -304,8 +323,11 @@ fn transcript(
     version: u16,
     acceptor: &Introduction,
     nonce: &[u8; 32],
+    binding: &[u8],
 ) -> io::Result<Vec<u8>> {
-    encode(&(hello, version, acceptor, nonce))
+    let mut bytes = encode(&(hello, version, acceptor, nonce))?;
+    bytes.extend(binding);
+    Ok(bytes)
 }
 
 fn keyed(secret: &str, role: &str, transcript: &[u8]) -> Option<Hmac<Sha256>> {
@@ -332,6 +354,7 @@ mod tests {
     use super::*;
     use crate::protocol::version::VERSION_MAX;
 
+    static TLS: Channel = Channel::SIMULATED;
     const OLD: u16 = VERSION_MIN;
     const NEW: u16 = VERSION_MIN + 1;
     const ALL: Versions = Versions {
@@ -349,6 +372,7 @@ mod tests {
             shards: 6,
             version: 0,
             cluster_version: 0,
+            is_encrypted: false,
         }
     }
 
@@ -362,8 +386,8 @@ mod tests {
     ) {
         let (mut a, mut b) = tokio::io::duplex(16 * 1024);
         tokio::join!(
-            dial(&mut a, who("a"), Class::Messages, dialer_secret, ALL),
-            accept(&mut b, who("b"), acceptor_secret, ALL, |_| admit),
+            dial(&mut a, &TLS, who("a"), Class::Messages, dialer_secret, ALL),
+            accept(&mut b, &TLS, who("b"), acceptor_secret, ALL, |_| admit),
         )
     }
 
@@ -372,6 +396,7 @@ mod tests {
         let (dialer, acceptor) = exchange("s", "s", Ok(())).await;
         let met = |name| Introduction {
             version: VERSION_MAX,
+            is_encrypted: true,
             ..who(name)
         };
         assert_eq!(dialer.unwrap(), met("b"));
@@ -417,9 +442,74 @@ mod tests {
                 .await
                 .unwrap();
         };
-        let (dialer, ()) =
-            tokio::join!(dial(&mut a, who("a"), Class::Consensus, "s", ALL), impostor);
+        let (dialer, ()) = tokio::join!(
+            dial(&mut a, &TLS, who("a"), Class::Consensus, "s", ALL),
+            impostor
+        );
         assert_matches!(dialer, Err(HandshakeError::Refused(Refusal::Secret)));
+    }
+
+    fn session(binding: u8, has_certificates: bool) -> Channel {
+        Channel::Tls {
+            binding: [binding; 32],
+            peer_names: has_certificates.then(Vec::new),
+        }
+    }
+
+    #[tokio::test]
+    async fn a_link_needs_one_tls_session_unless_a_node_is_of_the_previous_release() {
+        const BOUND: u16 = crate::protocol::version::ENCRYPTED_LINKS;
+        let (secret, downgrade) = (Some(Refusal::Secret), Some(Refusal::Downgrade));
+        for (version, dialer, acceptor, expected) in [
+            (BOUND, session(1, false), session(1, false), &None),
+            (BOUND, session(1, false), session(2, false), &secret),
+            (BOUND, session(1, true), session(2, true), &secret),
+            (BOUND, Channel::Plain, Channel::Plain, &downgrade),
+            (BOUND, Channel::Plain, session(1, false), &downgrade),
+            (BOUND, session(1, false), Channel::Plain, &downgrade),
+            (BOUND - 1, Channel::Plain, Channel::Plain, &None),
+            // The previous release's proofs are the same with and without TLS.
+            (BOUND - 1, session(1, true), Channel::Plain, &None),
+            (BOUND - 1, session(1, false), Channel::Plain, &secret),
+            (BOUND - 1, session(1, false), session(2, false), &secret),
+        ] {
+            let (mut a, mut b) = tokio::io::duplex(16 * 1024);
+            let versions = Versions {
+                min: VERSION_MIN,
+                max: version,
+            };
+            let case = format!("{version} {dialer:?} {acceptor:?}");
+            let (dialed, accepted) = tokio::join!(
+                async move { dial(&mut a, &dialer, who("a"), Class::Messages, "s", versions).await },
+                accept(&mut b, &acceptor, who("b"), "s", ALL, |_| Ok(())),
+            );
+            assert_eq!(accepted.is_ok(), expected.is_none(), "{case}");
+            let refusal = dialed.err().map(|error| match error {
+                HandshakeError::Refused(refusal) | HandshakeError::RefusedByPeer(refusal) => {
+                    refusal
+                }
+                other => panic!("{case}: {other}"),
+            });
+            assert_eq!(refusal, *expected, "{case}");
+        }
+    }
+
+    /// A node of the next release must compute the same proof.
+    #[test]
+    fn the_binding_follows_the_transcript_of_the_previous_release() {
+        let hello = Hello {
+            version_min: 11,
+            version_max: 12,
+            class: Class::Messages,
+            who: who("a"),
+            nonce: [1; 32],
+        };
+        let previous = encode(&(&hello, 12_u16, who("b"), [2_u8; 32])).unwrap();
+        assert_eq!(
+            transcript(&hello, 12, &who("b"), &[2; 32], &[3; 32]).unwrap(),
+            [&previous[..], &[3; 32]].concat()
+        );
+        assert_eq!(encode(&Refusal::Downgrade).unwrap(), [1, 9]);
     }
 
     #[test]
@@ -452,8 +542,8 @@ mod tests {
     async fn a_node_on_old_data_reports_its_stored_cluster_version() {
         let (mut a, mut b) = tokio::io::duplex(16 * 1024);
         let (dialed, accepted) = tokio::join!(
-            dial(&mut a, who("a"), Class::Messages, "s", ON_OLD_DATA),
-            accept(&mut b, who("b"), "s", ON_OLD_DATA, |_| Ok(())),
+            dial(&mut a, &TLS, who("a"), Class::Messages, "s", ON_OLD_DATA),
+            accept(&mut b, &TLS, who("b"), "s", ON_OLD_DATA, |_| Ok(())),
         );
         assert_eq!(dialed.unwrap().version, VERSION_MAX);
         assert_eq!(accepted.unwrap().0.cluster_version, 8);
@@ -468,7 +558,7 @@ mod tests {
             nonce: [0; 32],
         };
         write_frame(&mut b, &challenge).await.unwrap();
-        let dialed = dial(&mut a, who("a"), Class::Messages, "s", ON_OLD_DATA).await;
+        let dialed = dial(&mut a, &TLS, who("a"), Class::Messages, "s", ON_OLD_DATA).await;
         let text = dialed.unwrap_err().to_string();
         assert!(
             text.contains("release by release, or stop all nodes"),
@@ -495,8 +585,8 @@ mod tests {
             let of = |(min, max)| Versions { min, max };
             let (mut a, mut b) = tokio::io::duplex(16 * 1024);
             let (dialed, accepted) = tokio::join!(
-                dial(&mut a, who("a"), Class::Messages, "s", of(dialer)),
-                accept(&mut b, who("b"), "s", of(acceptor), |_| Ok(())),
+                dial(&mut a, &TLS, who("a"), Class::Messages, "s", of(dialer)),
+                accept(&mut b, &TLS, who("b"), "s", of(acceptor), |_| Ok(())),
             );
             assert_eq!(dialed.as_ref().ok().map(|who| who.version), common);
             assert_eq!(accepted.as_ref().ok().map(|(who, _)| who.version), common);

@@ -18,6 +18,7 @@ use crate::raft::rpc::{Request, Response};
 use crate::telemetry::PeerLinkSample;
 
 use super::bulk::Bulk;
+use super::channel::Channel;
 use super::frame::{Class, Framing, Inbound, Outbound, frame, log_damage, message_frames};
 use super::handshake::{self, HandshakeError, Introduction};
 use super::peer::Peer;
@@ -349,19 +350,21 @@ async fn open(address: &str) -> io::Result<Stream> {
     Ok(stream)
 }
 
-/// Runs the TLS handshake, if TLS is configured and `wanted`, and then the node handshake.
+/// Runs the TLS handshake if `encrypts`, and then the node handshake.
 pub(super) async fn introduce(
     transport: &Transport,
-    mut stream: Stream,
+    stream: Stream,
     class: Class,
-    wanted: bool,
+    encrypts: bool,
 ) -> Result<(Stream, Introduction), HandshakeError> {
-    if let Some(tls) = transport.tls.as_ref().filter(|_| wanted) {
-        stream = tls.dial(stream).await?;
-    }
-    let names = stream.peer_names();
+    let (mut stream, channel) = if encrypts {
+        tls::dial(transport.tls(), stream).await?
+    } else {
+        (stream, Channel::Plain)
+    };
     let hello = handshake::dial(
         &mut stream,
+        &channel,
         transport.introduction(),
         class,
         &transport.secret,
@@ -373,7 +376,7 @@ pub(super) async fn introduce(
         .map_err(io::Error::from)?
         .map_err(tls::classify_error)?;
     transport
-        .check_name(names.as_deref(), &who.name)
+        .check_name(&channel, &who.name)
         .map_err(HandshakeError::Refused)?;
     Ok((stream, who))
 }
@@ -394,9 +397,9 @@ async fn serve_link(
     } = connection;
     let numbered = class == Class::Messages;
     let framing = Framing::Checked;
+    let encrypted = who.is_encrypted;
     peer.met(who);
     let link = peer.link(class);
-    let encrypted = stream.is_encrypted();
     let mut queue = queue.unwrap_or_else(|| link.up(relayed, encrypted, numbered));
     tracing::info!(
         peer = peer.name,
@@ -420,7 +423,7 @@ async fn serve_link(
     // Switching from a working relay to a direct connection.
     let in_order = next.as_ref().is_some_and(|next| !next.replaces_silent);
     if in_order && let Some(next) = next.as_mut() {
-        next.queue = Some(link.up(next.relayed, next.stream.is_encrypted(), numbered));
+        next.queue = Some(link.up(next.relayed, next.who.is_encrypted, numbered));
         // Data in flight must arrive before data on the new connection.
         let _ = timeout(FINISH_MAX, finish(&mut wire, &mut queue)).await;
         tracing::info!(

@@ -1,5 +1,4 @@
-//! The node-to-node transport: one TCP connection, optionally with TLS, per peer, class and dialing
-//! direction.
+//! The node-to-node transport: one TLS connection per peer, class and dialing direction.
 //!
 //! Peers are identified by name. Their addresses come from the seeds, the handshake and the Raft
 //! membership, and are resolved on each connect. `hints` covers names that resolve wrongly. A lost
@@ -7,6 +6,7 @@
 
 mod answers;
 mod bulk;
+pub mod channel;
 mod discovery;
 pub mod frame;
 pub mod handshake;
@@ -42,12 +42,13 @@ use crate::env::socket::{Listener, Stream};
 use crate::protocol::control::{Control, PeerAddress, Progress};
 use crate::protocol::ids::node_id;
 use crate::protocol::peer_message::PeerMessage;
-use crate::protocol::version::{VERSION_MAX, VERSION_MIN};
+use crate::protocol::version::{ENCRYPTED_LINKS, VERSION_MAX, VERSION_MIN};
 use crate::raft::rpc::{Request, Response};
 use crate::replica::{Incarnation, NodeId, since};
 use crate::settings::Dns;
 use crate::telemetry::{PeerLinkSample, RateLimited};
 
+use channel::Channel;
 use frame::{Class, Outbound};
 use handshake::{HandshakeError, Introduction, Refusal, Versions};
 use pauses::Pauses;
@@ -128,6 +129,7 @@ pub struct Transport {
     peers_cluster_version: AtomicU16,
     cluster_id: RwLock<Option<String>>,
     secret: String,
+    /// `None` if this node has no certificate.
     tls: Option<Arc<Tls>>,
     /// A connection that is silent for this long is closed.
     silence: Duration,
@@ -534,6 +536,7 @@ impl Transport {
             shards: self.shards,
             version: 0,
             cluster_version: 0,
+            is_encrypted: false,
         }
     }
 
@@ -590,19 +593,17 @@ impl Transport {
         self.last_refusal.has_incompatible_peer(monotonic_ms())
     }
 
-    /// Whether to redial without TLS after this failed TLS attempt.
+    /// Whether to redial without TLS after this failed attempt. Anyone on the network can forge the
+    /// refusal, so the node handshake then checks that the peer really is of the previous release.
     fn falls_back_to_plain(&self, met: &Result<(Stream, Introduction), HandshakeError>) -> bool {
-        let is_plain = matches!(
-            met,
-            Err(HandshakeError::Ended(_) | HandshakeError::RefusedByPeer(Refusal::Tls))
-        );
-        is_plain && self.tls.as_ref().is_some_and(|tls| tls.is_optional())
+        matches!(met, Err(HandshakeError::RefusedByPeer(Refusal::Tls)))
+            && self.versions().min < ENCRYPTED_LINKS
+            && self.tls().is_none_or(Tls::is_optional)
     }
 
-    /// Checks that a certificate for the `shown` names is valid for this peer. `shown` is `None`
-    /// without TLS.
-    fn check_name(&self, shown: Option<&[String]>, peer: &str) -> Result<(), Refusal> {
-        match (&self.tls, shown) {
+    /// Checks that the peer's certificate, if it needs one, is for its name.
+    fn check_name(&self, channel: &Channel, peer: &str) -> Result<(), Refusal> {
+        match (&self.tls, channel.peer_names()) {
             (Some(tls), Some(shown)) => tls.check_name(shown, peer),
             _ => Ok(()),
         }
@@ -620,11 +621,9 @@ impl Transport {
         self.tls.as_deref()
     }
 
-    /// Peers with an unencrypted link, although this node has TLS.
+    /// Peers of the previous release to which a link is not encrypted.
     pub fn plain_peers(&self) -> Vec<String> {
-        let is_plain = |peer: &&Arc<Peer>| {
-            self.tls.is_some() && (peer.messages.is_plain() || peer.consensus.is_plain())
-        };
+        let is_plain = |peer: &&Arc<Peer>| peer.messages.is_plain() || peer.consensus.is_plain();
         self.peers
             .read()
             .values()
@@ -656,7 +655,7 @@ impl Transport {
         if let HandshakeError::Refused(Refusal::ClusterId { dialer, .. }) = reason {
             let _ = self.foreign_cluster.set(dialer.clone());
         }
-        if matches!(reason, HandshakeError::Io(_) | HandshakeError::Ended(_)) {
+        if matches!(reason, HandshakeError::Io(_)) {
             tracing::debug!(
                 peer,
                 address = address.map(tracing::field::display),

@@ -233,6 +233,7 @@ mod tests {
             shards: 1,
             version: 3,
             cluster_version: 0,
+            is_encrypted: true,
         };
         peer.met(who);
         assert!(

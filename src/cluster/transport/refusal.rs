@@ -69,11 +69,7 @@ impl LastRefusal {
         let mut last = self.last.lock();
         match error {
             None => _ = last.take_if(|last| last.address == address),
-            Some(
-                HandshakeError::Io(_)
-                | HandshakeError::Ended(_)
-                | HandshakeError::RefusedByPeer(Refusal::Itself),
-            ) => {}
+            Some(HandshakeError::Io(_) | HandshakeError::RefusedByPeer(Refusal::Itself)) => {}
             Some(error) => {
                 let is_by_peer = matches!(
                     error,

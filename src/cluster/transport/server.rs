@@ -28,7 +28,7 @@ use super::refusal::PeerShards;
 use super::{Receiver, Transport, hints, relay, tls};
 
 /// Maximum unauthenticated connections, including TLS handshakes. One more evicts the oldest. A
-/// real peer needs two round trips, or up to four with TLS, so idle connections cannot lock it out.
+/// real peer needs up to four round trips, so idle connections cannot lock it out.
 const HANDSHAKES_MAX: usize = 64;
 const ACCEPT_RETRY: Duration = Duration::from_millis(50);
 /// A process with contact within this time is running, so another process with its
@@ -164,21 +164,21 @@ async fn serve_peer(
     }
 }
 
-/// Runs the TLS handshake, if TLS is configured, and then the node handshake.
+/// Runs the TLS handshake, if the dialer starts one, and then the node handshake.
 pub(super) async fn meet(
     transport: &Transport,
     stream: Stream,
 ) -> Result<(Stream, Introduction, Class), HandshakeError> {
-    let mut stream = tls::accept(transport.tls.as_deref(), stream).await?;
-    let names = stream.peer_names();
+    let (mut stream, channel) = tls::accept(transport.tls(), stream).await?;
     let hello = handshake::accept(
         &mut stream,
+        &channel,
         transport.introduction(),
         &transport.secret,
         transport.versions(),
         |who| {
             admit(transport, who)?;
-            transport.check_name(names.as_deref(), &who.name)
+            transport.check_name(&channel, &who.name)
         },
     );
     let (who, class) = timeout(HANDSHAKE_TIMEOUT, hello)

@@ -1,19 +1,20 @@
-//! Optional mutual TLS between nodes.
+//! TLS between nodes.
 //!
-//! Each side verifies the other's certificate chain in the TLS handshake. It checks the
-//! certificate's name in the node handshake, where the peer states its name. The node handshake is
-//! unchanged, including the proof of the cluster secret.
+//! A node without a certificate uses a random key, and `channel` binds the session to the cluster
+//! secret. With certificates, each side also verifies the other's chain in the TLS handshake. It
+//! checks the certificate's name in the node handshake, where the peer states its name.
 //!
-//! Nodes with and without TLS can report the mismatch to each other. A plain handshake starts with
-//! a length below 8 KiB and a TLS handshake with a record header, so the acceptor refuses in the
-//! dialer's own protocol.
+//! A node of the previous release may have no TLS. A plain handshake starts with a length below
+//! 8 KiB and a TLS handshake with a record header, so the acceptor answers in the dialer's own
+//! protocol. Such an acceptor answers TLS with the alert `insufficient_security`, which rustls never
+//! sends.
 
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
-use tokio::io::AsyncWriteExt;
+use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::rustls::pki_types::{ServerName, UnixTime};
 use tokio_rustls::rustls::{self, AlertDescription};
@@ -24,6 +25,7 @@ use crate::config::settings::NodeTlsSettings;
 use crate::config::tls::{Expiry, Fault, NodeConfig, NodeLoader, TlsError, names};
 use crate::env::socket::Stream;
 
+use super::channel::Channel;
 use super::handshake::{self, HandshakeError, Refusal};
 use super::linger;
 use super::link::HANDSHAKE_TIMEOUT;
@@ -32,13 +34,14 @@ use super::link::HANDSHAKE_TIMEOUT;
 const PERIOD: Duration = Duration::from_secs(10);
 /// The first byte of a TLS record with a handshake.
 const HANDSHAKE: u8 = 22;
-/// A TLS record with the fatal alert `insufficient_security`, which rustls never sends. A node
-/// without TLS sends it to report that.
-const NO_TLS_ALERT: [u8; 7] = [21, 3, 3, 0, 2, 2, 71];
 /// Delay between peeks at a dialer's first bytes, if they arrive in parts.
 const PEEK_INTERVAL: Duration = Duration::from_millis(5);
 
-/// This node's TLS configuration, which is reloaded when its files change.
+/// The configuration of a node without a certificate. Its key never leaves the process.
+static ANONYMOUS: LazyLock<Result<NodeConfig, rustls::Error>> =
+    LazyLock::new(NodeConfig::anonymous);
+
+/// This node's certificate and trust store, which are reloaded when their files change.
 pub struct Tls {
     settings: NodeTlsSettings,
     /// A copy, so that no handshake waits while the loader reads files.
@@ -109,43 +112,6 @@ impl Tls {
             allowed: allowed.join(" or "),
         })
     }
-
-    /// Runs the client side of the TLS handshake.
-    pub(super) async fn dial(&self, stream: Stream) -> Result<Stream, HandshakeError> {
-        let config = Arc::clone(&self.current.read().config.client);
-        // This name is neither sent nor checked. The peer states its name in the node handshake.
-        let name = ServerName::IpAddress(std::net::Ipv4Addr::UNSPECIFIED.into());
-        match timeout(
-            self.limit(),
-            TlsConnector::from(config).connect(name, stream),
-        )
-        .await
-        .map_err(io::Error::from)?
-        {
-            Ok(stream) => Ok(Stream::Tls(Box::new(TlsStream::Client(stream)))),
-            Err(error) if is_end(&error) => Err(HandshakeError::Ended(error)),
-            Err(error) => Err(classify_error(HandshakeError::Io(error))),
-        }
-    }
-
-    async fn accept_tls(&self, stream: Stream) -> Result<Stream, HandshakeError> {
-        let config = Arc::clone(&self.current.read().config.server);
-        match TlsAcceptor::from(config)
-            .accept(stream)
-            .into_fallible()
-            .await
-        {
-            Ok(stream) => Ok(Stream::Tls(Box::new(TlsStream::Server(stream)))),
-            Err((error, stream)) => {
-                linger::close(stream).await;
-                Err(classify_error(HandshakeError::Io(error)))
-            }
-        }
-    }
-
-    fn limit(&self) -> Duration {
-        Duration::from_millis(self.settings.files.handshake_timeout_ms)
-    }
 }
 
 /// Reloads changed files until the transport stops. Only new connections use them. An unusable file
@@ -175,37 +141,83 @@ pub(super) async fn watch(tls: Arc<Tls>, cancel: CancellationToken) {
     }
 }
 
-/// Runs the TLS handshake on an accepted connection if the dialer starts one. Refuses a dialer
-/// whose use of TLS does not match the configuration.
+fn config(tls: Option<&Tls>) -> Result<NodeConfig, HandshakeError> {
+    match tls {
+        Some(tls) => Ok(tls.current.read().config.clone()),
+        None => ANONYMOUS.clone().map_err(HandshakeError::Tls),
+    }
+}
+
+fn limit(tls: Option<&Tls>) -> Duration {
+    tls.map_or(HANDSHAKE_TIMEOUT, |tls| {
+        Duration::from_millis(tls.settings.files.handshake_timeout_ms)
+    })
+}
+
+/// Runs the client side of the TLS handshake.
+pub(super) async fn dial(
+    tls: Option<&Tls>,
+    stream: Stream,
+) -> Result<(Stream, Channel), HandshakeError> {
+    if stream.tcp().is_none() {
+        return Ok((stream, Channel::SIMULATED));
+    }
+    // This name is neither sent nor checked. The peer states its name in the node handshake.
+    let name = ServerName::IpAddress(std::net::Ipv4Addr::UNSPECIFIED.into());
+    let connecting = TlsConnector::from(config(tls)?.client).connect(name, stream.buffered());
+    let stream = timeout(limit(tls), connecting)
+        .await
+        .map_err(io::Error::from)?
+        .map_err(|error| classify_error(error.into()))?;
+    let channel = Channel::of(stream.get_ref().1, tls.is_some()).map_err(HandshakeError::Tls)?;
+    Ok((Stream::Tls(Box::new(TlsStream::Client(stream))), channel))
+}
+
+/// Runs the TLS handshake on an accepted connection if the dialer starts one. The node handshake
+/// decides on a plain connection, unless this node requires certificates.
 pub(super) async fn accept(
     tls: Option<&Tls>,
     mut stream: Stream,
-) -> Result<Stream, HandshakeError> {
-    let limit = tls.map_or(HANDSHAKE_TIMEOUT, Tls::limit);
+) -> Result<(Stream, Channel), HandshakeError> {
     let accepting = async {
-        match (tls, begins_with_tls(&stream).await?) {
-            (Some(tls), true) => tls.accept_tls(stream).await,
-            (Some(tls), false) if !tls.is_optional() => {
-                handshake::refuse(&mut stream, Refusal::Plain).await?;
-                linger::close(stream).await;
-                Err(HandshakeError::Refused(Refusal::Plain))
-            }
-            (None, true) => {
-                stream.write_all(&NO_TLS_ALERT).await?;
-                linger::close(stream).await;
-                Err(HandshakeError::Refused(Refusal::Tls))
-            }
-            (_, false) => Ok(stream),
+        let Some(socket) = stream.tcp() else {
+            return Ok((stream, Channel::SIMULATED));
+        };
+        if begins_with_tls(socket).await? {
+            accept_tls(tls, stream).await
+        } else if tls.is_none_or(Tls::is_optional) {
+            Ok((stream, Channel::Plain))
+        } else {
+            handshake::refuse(&mut stream, Refusal::Plain).await?;
+            linger::close(stream).await;
+            Err(HandshakeError::Refused(Refusal::Plain))
         }
     };
-    timeout(limit, accepting).await.map_err(io::Error::from)?
+    timeout(limit(tls), accepting)
+        .await
+        .map_err(io::Error::from)?
+}
+
+async fn accept_tls(
+    tls: Option<&Tls>,
+    stream: Stream,
+) -> Result<(Stream, Channel), HandshakeError> {
+    let accepting = TlsAcceptor::from(config(tls)?.server).accept(stream.buffered());
+    match accepting.into_fallible().await {
+        Ok(stream) => {
+            let channel =
+                Channel::of(stream.get_ref().1, tls.is_some()).map_err(HandshakeError::Tls)?;
+            Ok((Stream::Tls(Box::new(TlsStream::Server(stream))), channel))
+        }
+        Err((error, stream)) => {
+            linger::close(stream).await;
+            Err(classify_error(error.into()))
+        }
+    }
 }
 
 /// Peeks at the dialer's first bytes without consuming them.
-async fn begins_with_tls(stream: &Stream) -> io::Result<bool> {
-    let Some(socket) = stream.tcp() else {
-        return Ok(false);
-    };
+async fn begins_with_tls(socket: &TcpStream) -> io::Result<bool> {
     let mut head = [0; 3];
     loop {
         let count = socket.peek(&mut head).await?;
@@ -218,14 +230,6 @@ async fn begins_with_tls(stream: &Stream) -> io::Result<bool> {
             _ => tokio::time::sleep(PEEK_INTERVAL).await,
         }
     }
-}
-
-fn is_end(error: &io::Error) -> bool {
-    use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, UnexpectedEof};
-    matches!(
-        error.kind(),
-        BrokenPipe | ConnectionAborted | ConnectionReset | UnexpectedEof
-    )
 }
 
 /// Converts a TLS error inside an I/O error to a specific handshake error.
@@ -242,6 +246,9 @@ pub(super) fn classify_error(error: HandshakeError) -> HandshakeError {
     match error {
         rustls::Error::InvalidCertificate(error) => HandshakeError::Certificate {
             fault: Fault::of(error),
+        },
+        rustls::Error::NoCertificatesPresented => HandshakeError::Certificate {
+            fault: Fault::Missing,
         },
         rustls::Error::AlertReceived(AlertDescription::InsufficientSecurity) => {
             HandshakeError::RefusedByPeer(Refusal::Tls)

@@ -1,15 +1,21 @@
 //! Tests of TLS between nodes.
 
+use std::assert_matches;
+
 use tempfile::TempDir;
-use tokio::io::AsyncReadExt;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpListener;
+use tokio_rustls::rustls::crypto::aws_lc_rs::cipher_suite::TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256;
 
 use super::*;
 use crate::config::tls::fixture::{Ca, Identity, node_settings, put};
-use crate::protocol::version::VERSION_MIN;
+use crate::protocol::version::{ENCRYPTED_LINKS, VERSION_MAX, VERSION_MIN};
 use crate::transport::frame::Class;
 use crate::transport::handshake::Introduction;
 use crate::transport::{Transport, link, server};
+
+/// What a node of 0.6.0 without certificates answers to a TLS handshake.
+const NO_TLS_ALERT: [u8; 7] = [21, 3, 3, 0, 2, 2, 71];
 
 type Dialed = Result<(Stream, Introduction), HandshakeError>;
 type Accepted = Result<(Stream, Introduction, Class), HandshakeError>;
@@ -61,6 +67,14 @@ fn node(name: &str, tls: Option<NodeTlsSettings>) -> Arc<Transport> {
     )
 }
 
+/// The names in the certificate that the other end has shown.
+fn peer_names(stream: &Stream) -> Option<Vec<String>> {
+    let Stream::Tls(stream) = stream else {
+        return None;
+    };
+    Some(names::of(stream.get_ref().1.peer_certificates()?.first()?))
+}
+
 async fn listener() -> (TcpListener, String) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -107,8 +121,8 @@ async fn nodes_with_certificates_meet_and_everything_passes_both_ways() {
         (who.name.as_str(), dialer.name.as_str(), class),
         ("b", "a", Class::Consensus)
     );
-    assert!(dialed.is_encrypted() && accepted.is_encrypted());
-    assert_eq!(dialed.peer_names(), Some(vec!["b".to_owned()]));
+    assert!(who.is_encrypted && dialer.is_encrypted);
+    assert_eq!(peer_names(&dialed), Some(vec!["b".to_owned()]));
 
     // More than all buffers hold, in both directions at a time, as links do it.
     let sent: Vec<u8> = (0..3_000_000_u32)
@@ -159,40 +173,8 @@ async fn a_node_learns_the_cluster_version_only_from_a_peer_that_it_admits() {
 }
 
 #[tokio::test]
-async fn a_plain_node_and_a_tls_node_both_report_the_mismatch() {
-    let rig = Rig::new();
-    let plain = node("a", None);
-    let secure = rig.node("b");
-    let (dialed, accepted) = meet(&plain, &secure).await;
-    assert!(
-        matches!(dialed, Err(HandshakeError::RefusedByPeer(Refusal::Plain))),
-        "{:?}",
-        dialed.err()
-    );
-    assert!(
-        matches!(accepted, Err(HandshakeError::Refused(Refusal::Plain))),
-        "{:?}",
-        accepted.err()
-    );
-    let (dialed, accepted) = meet(&secure, &plain).await;
-    assert!(
-        matches!(dialed, Err(HandshakeError::RefusedByPeer(Refusal::Tls))),
-        "{:?}",
-        dialed.err()
-    );
-    assert!(
-        matches!(accepted, Err(HandshakeError::Refused(Refusal::Tls))),
-        "{:?}",
-        accepted.err()
-    );
-    for refusal in [Refusal::Plain, Refusal::Tls] {
-        assert!(
-            refusal
-                .to_string()
-                .contains("configure <cluster><transport><tcp><tls> on all nodes"),
-            "{refusal}"
-        );
-    }
+async fn a_missing_certificate_is_named_at_both_ends() {
+    both_call_it(&Fault::Missing, &node("a", None), &Rig::new().node("b")).await;
 }
 
 /// What a fault of the certificate of one end is called at each of them.
@@ -332,86 +314,152 @@ async fn a_certificate_must_match_the_announced_node_name() {
 }
 
 #[tokio::test]
-async fn in_the_middle_of_a_change_nodes_with_and_without_tls_talk() {
+async fn links_with_and_without_certificates_are_encrypted() {
     let rig = Rig::new();
-    let plain = node("plain", None);
+    let anonymous = node("anonymous", None);
     let optional = rig.optional("optional");
-    let strict = rig.node("strict");
-    let another = rig.optional("another");
-    for (dialer, acceptor, encrypted) in [
-        (&plain, &optional, Some(false)),
-        (&optional, &plain, Some(false)),
-        (&optional, &strict, Some(true)),
-        (&strict, &optional, Some(true)),
-        (&optional, &another, Some(true)),
-        (&plain, &strict, None),
-        (&strict, &plain, None),
+    let mut settings = rig.settings("tls-1-2", &rig.ca.node(&["tls-1-2"], 1));
+    settings.optional = true;
+    settings.files.tls_1_3 = false;
+    settings.files.cipher_suites = vec![TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256];
+    for (a, b) in [
+        (&anonymous, &node("another", None)),
+        (&anonymous, &optional),
+        (&anonymous, &node("tls-1-2", Some(settings))),
+        (&optional, &rig.optional("another")),
+        (&optional, &rig.node("strict")),
     ] {
-        let (dialed, accepted) = meet(dialer, acceptor).await;
-        let dialed = dialed.ok().map(|(stream, _)| stream);
-        let accepted = accepted.ok().map(|(stream, ..)| stream);
-        assert_eq!(
-            dialed.map(|stream| stream.is_encrypted()),
-            encrypted,
-            "{} to {}",
-            dialer.name,
-            acceptor.name
-        );
-        assert_eq!(
-            accepted.map(|stream| stream.is_encrypted()),
-            encrypted,
-            "{} to {}",
-            dialer.name,
-            acceptor.name
-        );
+        for (dialer, acceptor) in [(a, b), (b, a)] {
+            let case = format!("{} to {}", dialer.name, acceptor.name);
+            let (dialed, accepted) = meet(dialer, acceptor).await;
+            let (stream, who) = dialed.expect(&case);
+            assert!(
+                who.is_encrypted && accepted.expect(&case).1.is_encrypted,
+                "{case}"
+            );
+            let Stream::Tls(stream) = stream else {
+                panic!("{case}")
+            };
+            let version = stream.get_ref().1.protocol_version();
+            assert_eq!(version, Some(rustls::ProtocolVersion::TLSv1_3), "{case}");
+        }
     }
-    // A certificate that is not good is no reason to talk without.
-    let expired = rig.settings("expired", &rig.ca.expired_node(&["expired"]));
-    assert!(
-        meet(&optional, &node("expired", Some(expired)))
-            .await
-            .0
-            .is_err()
-    );
 }
 
 #[tokio::test]
-async fn a_release_without_tls_is_dialed_without_where_that_is_allowed() {
+async fn a_certificate_that_is_optional_is_still_checked() {
     let rig = Rig::new();
-    for (dialer, is_met) in [
+    let optional = rig.optional("optional");
+    let of = |identity: &Identity| node("bad", Some(rig.settings("bad", identity)));
+    let expired = of(&rig.ca.expired_node(&["bad"]));
+    both_call_it(&Fault::Expired, &expired, &optional).await;
+    let posing = of(&rig.ca.node(&["other"], 1));
+    assert!(meet(&posing, &optional).await.1.is_err());
+    assert!(meet(&optional, &posing).await.0.is_err());
+}
+
+#[tokio::test]
+async fn a_proxy_that_ends_tls_on_both_sides_is_refused() {
+    let (dialer, acceptor) = (node("a", None), node("b", None));
+    let (front, front_address) = listener().await;
+    let (back, back_address) = listener().await;
+    tokio::spawn(async move {
+        let from = Stream::Tcp(front.accept().await.unwrap().0);
+        let (mut from, _) = accept(None, from).await.unwrap();
+        let to = Stream::connect(&back_address).await.unwrap();
+        let (mut to, _) = dial(None, to).await.unwrap();
+        tokio::io::copy_bidirectional(&mut from, &mut to).await
+    });
+    let (dialed, accepted) = tokio::join!(
+        link::connect(&dialer, &front_address, Class::Messages),
+        async { server::meet(&acceptor, Stream::Tcp(back.accept().await.unwrap().0)).await }
+    );
+    assert_matches!(
+        dialed.err(),
+        Some(HandshakeError::RefusedByPeer(Refusal::Secret))
+    );
+    assert_matches!(
+        accepted.err(),
+        Some(HandshakeError::Refused(Refusal::Secret))
+    );
+}
+
+/// Dials a node at which every TLS handshake gets `NO_TLS_ALERT`. Returns the peer, or the refusal.
+async fn dial_without_tls(
+    dialer: &Transport,
+    acceptor: Arc<Transport>,
+) -> Result<Introduction, Refusal> {
+    let (listener, address) = listener().await;
+    tokio::spawn(async move {
+        loop {
+            let (mut stream, _) = listener.accept().await.unwrap();
+            if begins_with_tls(&stream).await.unwrap() {
+                stream.write_all(&NO_TLS_ALERT).await.unwrap();
+                linger::close(stream).await;
+            } else {
+                return server::meet(&acceptor, Stream::Tcp(stream)).await.is_ok();
+            }
+        }
+    });
+    match link::connect(dialer, &address, Class::Messages).await {
+        Ok((_, who)) => Ok(who),
+        Err(HandshakeError::RefusedByPeer(refusal)) => Err(refusal),
+        Err(error) => panic!("{error}"),
+    }
+}
+
+fn of_previous_release() -> Arc<Transport> {
+    let old = node("old", None);
+    old.set_versions(ENCRYPTED_LINKS - 1, ENCRYPTED_LINKS - 1);
+    old
+}
+
+#[tokio::test]
+async fn the_previous_release_is_dialed_in_plaintext_until_the_cluster_version_is_raised() {
+    let rig = Rig::new();
+    for dialer in [node("anonymous", None), rig.optional("optional")] {
+        let who = dial_without_tls(&dialer, of_previous_release()).await;
+        assert!(!who.unwrap().is_encrypted);
+        dialer.set_versions(ENCRYPTED_LINKS, VERSION_MAX);
+        let who = dial_without_tls(&dialer, of_previous_release()).await;
+        assert_eq!(who, Err(Refusal::Tls));
+    }
+    let who = dial_without_tls(&rig.node("strict"), of_previous_release()).await;
+    assert_eq!(who, Err(Refusal::Tls));
+}
+
+#[tokio::test]
+async fn a_forged_alert_gives_two_current_nodes_no_plaintext_link() {
+    let rig = Rig::new();
+    for (dialer, acceptor) in [
+        (node("a", None), node("b", None)),
+        (rig.optional("a"), rig.optional("b")),
+    ] {
+        let who = dial_without_tls(&dialer, acceptor).await;
+        assert_eq!(who, Err(Refusal::Downgrade));
+    }
+}
+
+#[tokio::test]
+async fn the_previous_release_may_dial_in_plaintext_unless_certificates_are_required() {
+    let rig = Rig::new();
+    let old = of_previous_release();
+    for (acceptor, is_met) in [
+        (node("anonymous", None), true),
         (rig.optional("optional"), true),
         (rig.node("strict"), false),
     ] {
         let (listener, address) = listener().await;
-        // It closes what does not begin like a node handshake, and reads none of it.
-        let old = async {
-            loop {
-                let (mut stream, _) = listener.accept().await.unwrap();
-                let mut head = [0; 1];
-                stream.peek(&mut head).await.unwrap();
-                if head[0] != HANDSHAKE {
-                    let us = node("old", None);
-                    let mut stream = Stream::Tcp(stream);
-                    return handshake::accept(
-                        &mut stream,
-                        us.introduction(),
-                        "secret",
-                        us.versions(),
-                        |_| Ok(()),
-                    )
-                    .await
-                    .is_ok();
-                }
-                let _ = stream.shutdown().await;
-            }
-        };
-        let dialing = link::connect(&dialer, &address, Class::Messages);
-        tokio::select! {
-            met = old => assert!(met && is_met),
-            dialed = dialing => {
-                assert!(!is_met, "{:?}", dialed.err());
-                assert!(matches!(dialed, Err(HandshakeError::Ended(_))), "{:?}", dialed.err());
-            }
+        let stream = Stream::connect(&address).await.unwrap();
+        let accepted = Stream::Tcp(listener.accept().await.unwrap().0);
+        let (dialed, accepted) = tokio::join!(
+            link::introduce(&old, stream, Class::Messages, false),
+            server::meet(&acceptor, accepted)
+        );
+        assert_eq!(dialed.is_ok(), is_met);
+        match accepted {
+            Ok((_, who, _)) => assert!(is_met && !who.is_encrypted),
+            Err(error) => assert_matches!(error, HandshakeError::Refused(Refusal::Plain)),
         }
     }
 }
@@ -446,7 +494,7 @@ async fn a_silent_or_invalid_handshake_is_abandoned() {
     let mut stranger = TcpStream::connect(&address).await.unwrap();
     stranger.write_all(&0x0316_u32.to_le_bytes()).await.unwrap();
     assert!(
-        !begins_with_tls(&Stream::Tcp(listener.accept().await.unwrap().0))
+        !begins_with_tls(&listener.accept().await.unwrap().0)
             .await
             .unwrap()
     );
@@ -459,7 +507,7 @@ async fn a_silent_or_invalid_handshake_is_abandoned() {
     assert!(matches!(error, HandshakeError::Io(_)), "{error}");
     // A node that is dialed and never answers.
     let dialing = TcpStream::connect(&address).await.unwrap();
-    let error = tls.dial(Stream::Tcp(dialing)).await.err().unwrap();
+    let error = dial(Some(&tls), Stream::Tcp(dialing)).await.err().unwrap();
     assert!(
         matches!(&error, HandshakeError::Io(io) if io.kind() == io::ErrorKind::TimedOut),
         "{error}"
@@ -475,7 +523,7 @@ async fn changed_files_serve_new_connections_and_broken_ones_are_reported_once()
         dialed
             .as_ref()
             .ok()
-            .and_then(|(stream, _)| stream.peer_names())
+            .and_then(|(stream, _)| peer_names(stream))
     };
     let (old, old_end) = meet(&a, &b).await;
     let mut old = old.unwrap().0;
@@ -490,7 +538,7 @@ async fn changed_files_serve_new_connections_and_broken_ones_are_reported_once()
     let renewed_names = Some(vec!["b".to_owned(), "renewed".to_owned()]);
     assert_eq!(names(&meet(&a, &b).await.0), renewed_names, "dialed");
     let (_, accepted) = meet(&b, &a).await;
-    assert_eq!(accepted.unwrap().0.peer_names(), renewed_names, "dialing");
+    assert_eq!(peer_names(&accepted.unwrap().0), renewed_names, "dialing");
     old.write_all(b"x").await.unwrap();
     old.flush().await.unwrap();
     assert_eq!(

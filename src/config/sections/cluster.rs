@@ -36,7 +36,7 @@ pub struct ClusterSettings {
     pub expected_nodes: Option<u32>,
     /// Never printed.
     pub secret: String,
-    /// TLS between nodes.
+    /// Certificates for the links between nodes, which are encrypted without them too.
     pub tls: Option<NodeTlsSettings>,
     /// Fixed at bootstrap. `None` means the number in the data directory, or that of the peers, or
     /// else [`SHARDS`].
@@ -243,7 +243,7 @@ fn transport_rules() -> Vec<Rule> {
     rules.extend([
         Rule::secret(
             "secret",
-            "Authenticates nodes to each other. It must be the same on all nodes.",
+            "Authenticates nodes and their encrypted links. It must be random, and the same on all nodes.",
         )
         .format(format!("{SECRET_LEN_MIN} characters or more"))
         .if_absent(format!("`{}`; required in a cluster", CLUSTER_SECRET.name))
@@ -256,7 +256,7 @@ fn transport_rules() -> Vec<Rule> {
         .prints_if(|s| {
             s.cluster.enabled.then(|| {
                 s.cluster.tls.as_ref().map_or(
-                    "off: traffic between nodes is not encrypted",
+                    "on, without certificates",
                     NodeTlsSettings::summary,
                 )
             })

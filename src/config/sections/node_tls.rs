@@ -17,7 +17,7 @@ pub struct NodeTlsSettings {
     pub files: TlsSettings,
     /// Whether a peer's certificate must name that peer.
     pub hostname_verification: bool,
-    /// Whether plaintext connections are allowed too, while a cluster migrates to or from TLS.
+    /// Whether a peer may have no certificate, while a cluster adds or removes certificates.
     pub optional: bool,
     /// The domains in which certificates may name nodes: the suffix of this node's name in its
     /// external address and in the node list, and the DNS discovery name. They come only from the
@@ -43,9 +43,9 @@ impl NodeTlsSettings {
         match (self.hostname_verification, self.optional) {
             (true, false) => "on",
             (false, false) => "on, a certificate of the trust store may be any node's",
-            (true, true) => "optional: plain connections are taken and made too",
+            (true, true) => "on, a peer may have no certificate",
             (false, true) => {
-                "optional: plain connections are taken and made too; a certificate of the trust store may be any node's"
+                "on, a peer may have no certificate, and one of the trust store may be any node's"
             }
         }
     }
@@ -59,7 +59,7 @@ pub(super) fn section() -> Section {
         Rule::flag(
             "*/tls/enabled",
             true,
-            "Enables TLS between nodes, if the `<tls>` block is present.",
+            "Uses the certificates of this block. Without them, links are encrypted all the same.",
         ),
         Rule::flag(
             "*/tls/hostname-verification",
@@ -69,12 +69,12 @@ pub(super) fn section() -> Section {
         Rule::flag(
             "*/tls/optional",
             false,
-            "Also accepts plaintext connections, and opens them to nodes without TLS. For migration only.",
+            "Also accepts a peer without a certificate, while you add or remove certificates.",
         ),
         Rule::choice(
             "*/tls/client-authentication-mode",
             &[("REQUIRED", ())],
-            "Nodes always require a certificate.",
+            "Nodes require a certificate, unless `optional` is set.",
         )
         .hivemq(),
         // The default matches the limit for the rest of the connection setup. A peer that is silent
@@ -92,12 +92,12 @@ pub(super) fn section() -> Section {
     Section::new(
         "cluster/transport",
         "TLS between nodes",
-        "[node-tls.md](node-tls.md) has an example and the migration steps.",
+        "Links between nodes are always encrypted. This block adds certificates from your own CA. See [node-tls.md](node-tls.md).",
     )
     .rules(rules.map(|rule| rule.each(TRANSPORTS)))
 }
 
-/// Returns `None` if TLS is off, or after reporting an error.
+/// Returns `None` if the node has no certificate, or after reporting an error.
 pub(super) fn read(tls: &View<'_>, cluster: &ClusterSettings) -> Option<NodeTlsSettings> {
     if !tls.exists() || !tls.flag("enabled") {
         return None;
@@ -122,7 +122,7 @@ pub(super) fn read(tls: &View<'_>, cluster: &ClusterSettings) -> Option<NodeTlsS
         if settings.optional {
             tls.at("optional")
                 .warning(
-                    "plaintext connections between nodes are allowed; remove this element once all nodes use TLS",
+                    "nodes without a certificate are accepted; remove this element once all nodes have one",
                 );
         }
     }

@@ -2,6 +2,7 @@
 //!
 //! `troupemq config check`, startup and reloads share this code, so they find the same mistakes.
 
+mod anonymous;
 mod client;
 mod client_certificate;
 pub(crate) mod expiry;
@@ -37,6 +38,7 @@ use tokio_rustls::rustls::ServerConfig;
 use tokio_rustls::rustls::server::danger::ClientCertVerifier;
 use xxhash_rust::xxh3::Xxh3;
 
+pub use anonymous::is_anonymous;
 pub use client::{ClientMaterial, ClientTls};
 #[doc(hidden)]
 pub use client_certificate::{ClientCertificate, signed_content, with_negated_signature};
@@ -192,14 +194,6 @@ pub fn server_config_with_verifier(
     verifier: Arc<dyn ClientCertVerifier>,
 ) -> Result<ServerConfig, TlsError> {
     server::build_with(settings, material, &Resumption::none(), Some(verifier))
-}
-
-/// Builds the server and client configurations for mutual TLS between nodes.
-///
-/// # Errors
-/// As for [`server_config`].
-pub fn node_config(settings: &TlsSettings, material: &Material) -> Result<NodeConfig, TlsError> {
-    node::build(settings, material)
 }
 
 fn read(part: Part, path: &Path) -> Result<Vec<u8>, TlsError> {

@@ -15,6 +15,7 @@ use tokio_rustls::rustls::client::{
     Resumption as ClientResumption, verify_server_cert_signed_by_trust_anchor,
 };
 use tokio_rustls::rustls::crypto::CryptoProvider;
+use tokio_rustls::rustls::crypto::aws_lc_rs::DEFAULT_CIPHER_SUITES;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio_rustls::rustls::server::ParsedCertificate;
 use tokio_rustls::rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
@@ -27,8 +28,8 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 
 use super::legacy::{LegacyVerifier, Usage};
 use super::server::{self, Resumption};
-use super::{Material, Part, TlsError, names};
-use crate::settings::TlsSettings;
+use super::{Material, Part, TlsError, is_anonymous, names};
+use crate::settings::{NodeTlsSettings, TlsSettings};
 
 /// The configurations for accepting and opening connections between nodes.
 #[derive(Debug, Clone)]
@@ -37,15 +38,19 @@ pub struct NodeConfig {
     pub client: Arc<ClientConfig>,
 }
 
-pub(super) fn build(settings: &TlsSettings, material: &Material) -> Result<NodeConfig, TlsError> {
+pub(super) fn build(node: &NodeTlsSettings, material: &Material) -> Result<NodeConfig, TlsError> {
+    let settings = &if node.optional {
+        with_tls_1_3(&node.files)
+    } else {
+        node.files.clone()
+    };
     // Resumption is off: nodes rarely connect, and an old session must not admit a revoked
     // certificate.
     let (provider, versions) = server::provider(settings);
-    let verifier = Arc::new(PeerVerifier::new(
-        settings,
-        material,
-        Arc::clone(&provider),
-    )?);
+    let verifier = Arc::new(PeerVerifier {
+        is_optional: node.optional,
+        ..PeerVerifier::new(settings, material, Arc::clone(&provider))?
+    });
     let server = server::build_with(
         settings,
         material,
@@ -66,6 +71,21 @@ pub(super) fn build(settings: &TlsSettings, material: &Material) -> Result<NodeC
     })
 }
 
+/// A node without a certificate speaks only TLS 1.3.
+fn with_tls_1_3(settings: &TlsSettings) -> TlsSettings {
+    let mut settings = settings.clone();
+    settings.tls_1_3 = true;
+    let suites = &mut settings.cipher_suites;
+    if !suites.is_empty() && suites.iter().all(|suite| suite.tls13().is_none()) {
+        suites.extend(
+            DEFAULT_CIPHER_SUITES
+                .iter()
+                .filter(|it| it.tls13().is_some()),
+        );
+    }
+    settings
+}
+
 /// Verifies a peer's certificate for client use, server use and revocation.
 #[derive(Debug)]
 struct PeerVerifier {
@@ -73,6 +93,8 @@ struct PeerVerifier {
     roots: Arc<RootCertStore>,
     legacy: LegacyVerifier,
     provider: Arc<CryptoProvider>,
+    /// Whether a peer may have no certificate. One that it has must still be valid.
+    is_optional: bool,
 }
 
 impl PeerVerifier {
@@ -99,6 +121,7 @@ impl PeerVerifier {
             roots,
             legacy,
             provider,
+            is_optional: false,
         })
     }
 
@@ -108,6 +131,12 @@ impl PeerVerifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, rustls::Error> {
+        if is_anonymous(end_entity) {
+            return self
+                .is_optional
+                .then(ClientCertVerified::assertion)
+                .ok_or(CertificateError::ApplicationVerificationFailure.into());
+        }
         let algorithms = self.provider.signature_verification_algorithms.all;
         ParsedCertificate::try_from(end_entity)
             .and_then(|parsed| {
@@ -129,6 +158,10 @@ impl PeerVerifier {
 }
 
 impl ClientCertVerifier for PeerVerifier {
+    fn client_auth_mandatory(&self) -> bool {
+        !self.is_optional
+    }
+
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         self.as_client.root_hint_subjects()
     }
@@ -208,6 +241,7 @@ impl ServerCertVerifier for PeerVerifier {
 /// Why a certificate is rejected. `Display` completes the phrase "its certificate".
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Fault {
+    Missing,
     Expired,
     NotYet,
     Untrusted,
@@ -220,6 +254,7 @@ impl Fault {
     /// Classifies a local verification error.
     pub fn of(error: &CertificateError) -> Self {
         match error {
+            CertificateError::ApplicationVerificationFailure => Self::Missing,
             CertificateError::Expired | CertificateError::ExpiredContext { .. } => Self::Expired,
             CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
                 Self::NotYet
@@ -240,6 +275,7 @@ impl Fault {
     /// Classifies an alert from the peer. Returns `None` if it is not about the certificate.
     pub fn of_alert(alert: AlertDescription) -> Option<Self> {
         Some(match alert {
+            AlertDescription::CertificateRequired | AlertDescription::AccessDenied => Self::Missing,
             // Also sent for a certificate that is not valid yet.
             AlertDescription::CertificateExpired => Self::Expired,
             AlertDescription::UnknownCA | AlertDescription::DecryptError => Self::Untrusted,
@@ -255,6 +291,9 @@ impl Fault {
     /// Returns advice for the operator of the node that presents the certificate.
     pub fn remedy(&self) -> &'static str {
         match self {
+            Self::Missing => {
+                "configure <cluster><transport><tcp><tls>, or set its <optional> to true on the nodes that have it"
+            }
             Self::Expired => "renew it, or correct the system clock",
             Self::NotYet => "correct the system clock",
             Self::Untrusted => {
@@ -269,6 +308,7 @@ impl Fault {
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
+            Self::Missing => "is missing",
             Self::Expired => "has expired",
             Self::NotYet => "is not valid yet",
             Self::Untrusted => "is not signed by a CA in the trust store",

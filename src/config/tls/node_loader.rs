@@ -118,7 +118,7 @@ impl Loaded {
             )
         });
         Ok(Self {
-            config: node::build(&settings.files, &material)?,
+            config: node::build(settings, &material)?,
             fault: material.own_fault(&settings.files, now),
             wrong_name,
             material,

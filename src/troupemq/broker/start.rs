@@ -329,7 +329,7 @@ impl<'a> Startup<'a> {
             broker.http.push(serving.await?);
         }
         let tickets = NodeTickets::new(&broker.node.metrics)?;
-        let links = self.settings.cluster.tls.clone();
+        let links = self.settings.cluster.clone();
         let sharing = share_keys(Arc::clone(&broker.node), tickets.clone(), links);
         // The task ends with the runtime.
         drop(broker.runtime.spawn(sharing));

@@ -248,7 +248,7 @@ fn tls_between_nodes_arrives_in_the_settings() {
     assert_eq!(line(&settings), "on");
     assert_eq!(
         line(&check_text(&cluster_file("")).settings.unwrap()),
-        "off: traffic between nodes is not encrypted"
+        "on, without certificates"
     );
 
     let changing = check_text(&files.file(
@@ -256,11 +256,11 @@ fn tls_between_nodes_arrives_in_the_settings() {
         "<optional>true</optional><handshake-timeout>500</handshake-timeout>",
     ));
     assert!(changing.warnings[0].to_string().contains(
-        "<cluster/transport/tcp/tls/optional>: plaintext connections between nodes are allowed"
+        "<cluster/transport/tcp/tls/optional>: nodes without a certificate are accepted"
     ));
     assert_eq!(
         line(&changing.settings.unwrap()),
-        "optional: plain connections are taken and made too"
+        "on, a peer may have no certificate"
     );
     // A disabled block is not validated.
     let off =

@@ -14,7 +14,8 @@ use super::NodeTickets;
 use crate::actor::ServerContext;
 use crate::actor::context::calls::QUERY_TIMEOUT;
 use crate::actor::mailbox::clock;
-use crate::config::settings::NodeTlsSettings;
+use crate::cluster::ENCRYPTED_LINKS;
+use crate::config::settings::ClusterSettings;
 
 const SERVICE: &str = "tls-ticket-keys";
 /// The interval of checks for new keys and new links.
@@ -26,17 +27,17 @@ const STARTING_TIMEOUT: Duration = Duration::from_millis(200);
 /// The rounds at the starting pace after the node is ready, because links may still come up.
 const STARTING_ROUNDS: u32 = 20;
 
-/// Runs until it is dropped. It returns at once unless `links` requires TLS, because any link may
-/// fall back to plaintext while TLS is optional.
-pub async fn share_keys(
-    node: Arc<ServerContext>,
-    tickets: NodeTickets,
-    links: Option<NodeTlsSettings>,
-) {
-    let is_encrypted = links.is_some_and(|tls| !tls.optional);
-    let Some(cluster) = node.cluster().filter(|_| is_encrypted) else {
+/// Runs until it is dropped. No key leaves this node while a link may be plaintext, which is while
+/// the cluster may have a node of the previous release and certificates are not required.
+pub async fn share_keys(node: Arc<ServerContext>, tickets: NodeTickets, settings: ClusterSettings) {
+    let Some(cluster) = node.cluster().filter(|_| settings.enabled) else {
         return;
     };
+    let requires_tls = settings.tls.is_some_and(|tls| !tls.optional);
+    while !requires_tls && cluster.cluster_version() < ENCRYPTED_LINKS {
+        let is_starting = !cluster.has_been_ready();
+        tokio::time::sleep(if is_starting { STARTING_PERIOD } else { PERIOD }).await;
+    }
     let keys = Arc::clone(&tickets.keys);
     node.serve_calls(SERVICE, move |_, body| {
         keys.import(&body, clock::wall_ms());
