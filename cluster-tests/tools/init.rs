@@ -5,6 +5,7 @@ use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::process::Command;
 
+use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, KeyUsagePurpose};
 use tempfile::TempDir;
 
 use crate::deploy::kubernetes::guide::blocks_of;
@@ -244,34 +245,8 @@ fn the_secure_form_protects_its_secrets_the_api_and_the_session_of_a_device() {
     );
 }
 
-#[test]
-fn the_cluster_form_leads_to_three_nodes_and_a_device_that_publishes() {
-    if interop_skipped("mosquitto_pub") {
-        return;
-    }
-    let _permit = acquire(Weight::Cluster);
-    let mut first = Machine::init(&format!(
-        "troupemq init cluster --nodes {NODES} --address 127.0.0.1"
-    ));
-    assert!(first.is_private("conf/config.xml"));
-    let mut others: Vec<Machine> = first
-        .commands
-        .drain(..2)
-        .map(|command| Machine::init(&command))
-        .collect();
-    let port = reserve();
-    let _nodes: Vec<Running> = others
-        .iter_mut()
-        .chain([&mut first])
-        .map(|machine| machine.start("conf", port))
-        .collect();
-    others.iter().for_each(Machine::wait_ready);
-    assert!(first.publish_as_device().contains("node3"));
-    others[1].succeeds(&first.printed("mosquitto_pub"));
-}
-
 /// Starts node1 on this machine, and each other node on a machine that has only its own folder.
-fn start_secure_cluster(first: &mut Machine) -> (Running, [(Running, Machine); 2]) {
+fn start_cluster(first: &mut Machine) -> (Running, [(Running, Machine); 2]) {
     let port = reserve();
     let node = first.start("conf/node1", port);
     let others = ["conf/node2", "conf/node3"].map(|folder| {
@@ -285,20 +260,23 @@ fn start_secure_cluster(first: &mut Machine) -> (Running, [(Running, Machine); 2
 }
 
 #[test]
-fn the_secure_cluster_form_leads_to_three_nodes_and_a_device_that_publishes() {
+fn the_cluster_form_leads_to_three_nodes_and_a_device_that_publishes() {
     if interop_skipped("mosquitto_pub") {
         return;
     }
     let _permit = acquire(Weight::Cluster);
     let mut first = Machine::init(&format!(
-        "troupemq init cluster --nodes {NODES} --secure --host mqtt.example"
+        "troupemq init cluster --nodes {NODES} --host mqtt.example"
     ));
+    assert_eq!(
+        first.succeeds("ls conf/node2").stdout,
+        "ca.crt\nconfig.xml\nserver.crt\nserver.key\n"
+    );
+    first.succeeds("! grep '<tcp-listener>' conf/node2/config.xml");
     for file in [
         "admin-password",
         "ca.key",
-        "node-ca.key",
         "node2/config.xml",
-        "node2/node.key",
         "node2/server.key",
     ] {
         assert!(first.is_private(&format!("conf/{file}")), "{file}");
@@ -306,7 +284,7 @@ fn the_secure_cluster_form_leads_to_three_nodes_and_a_device_that_publishes() {
     first.succeeds(
         "openssl verify -CAfile conf/ca.crt -verify_hostname mqtt.example -verify_ip 127.0.0.3 conf/node3/server.crt",
     );
-    let _nodes = start_secure_cluster(&mut first);
+    let _nodes = start_cluster(&mut first);
     first.publish_as_device();
     for topic in ["$client-events/#", "$cluster-events/#"] {
         let check = format!(
@@ -328,6 +306,42 @@ fn initialized_days_ago(days: u32, form: &str) -> Machine {
     ))
 }
 
+/// Adds the files and the block that release 0.6.0 wrote for the links between nodes. The
+/// certificates have expired.
+fn add_node_certificates(machine: &Machine) {
+    let conf = machine.home.path().join("conf");
+    let new = |common_name: &str, names: Vec<String>| {
+        let mut params = CertificateParams::new(names).unwrap();
+        params
+            .distinguished_name
+            .push(DnType::CommonName, common_name);
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
+        (params, key)
+    };
+    let (mut ca, ca_key) = new("TroupeMQ node CA a1b2c3d4", Vec::new());
+    ca.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    ca.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+    let ca_pem = ca.self_signed(&ca_key).unwrap().pem();
+    fs::write(conf.join("node-ca.key"), ca_key.serialize_pem()).unwrap();
+    let issuer = Issuer::new(ca, ca_key);
+    let tls = "<tls><keystore><path>node.crt</path><private-key-path>node.key</private-key-path></keystore>\
+               <truststore><path>node-ca.crt</path></truststore></tls></tcp>";
+    for name in ["node1", "node2", "node3"] {
+        let folder = conf.join(name);
+        let (mut params, key) = new(name, vec![name.to_owned()]);
+        params.not_after = rcgen::date_time_ymd(2020, 1, 1);
+        let config = fs::read_to_string(folder.join("config.xml")).unwrap();
+        for (file, text) in [
+            ("node-ca.crt", ca_pem.clone()),
+            ("node.crt", params.signed_by(&key, &issuer).unwrap().pem()),
+            ("node.key", key.serialize_pem()),
+            ("config.xml", config.replace("</tcp>", tls)),
+        ] {
+            fs::write(folder.join(file), text).unwrap();
+        }
+    }
+}
+
 fn documented_block(page: &str, containing: &str) -> String {
     let mut blocks = blocks_of(page).into_iter().map(|block| block.text);
     blocks.find(|text| text.contains(containing)).unwrap()
@@ -343,6 +357,7 @@ fn renewal_replaces_only_the_certificates_and_the_old_cas_verify_them() {
         740,
         &format!("cluster --nodes {NODES} --secure --host mqtt.example"),
     );
+    add_node_certificates(&first);
     first.succeeds("mkdir keys; mv conf/*.key keys; chmod 640 conf/node1/node.crt; cp -a conf old");
     let verify = "for node in node1 node2 node3; do
         openssl verify -x509_strict -CAfile old/ca.crt -purpose sslserver \
@@ -366,7 +381,7 @@ fn renewal_replaces_only_the_certificates_and_the_old_cas_verify_them() {
     };
     assert_ne!(serial("old"), serial("conf"));
 
-    let _nodes = start_secure_cluster(&mut first);
+    let _nodes = start_cluster(&mut first);
     first.publish_as_device();
 }
 
@@ -377,7 +392,8 @@ fn renewal_leaves_a_certificate_that_it_cannot_or_must_not_sign() {
     }
     let renew = "troupemq init renew";
     Machine::new().fails(renew, 1, "found no certificate");
-    let machine = Machine::init(&format!("troupemq init cluster --nodes {NODES} --secure"));
+    let machine = Machine::init(&format!("troupemq init cluster --nodes {NODES}"));
+    add_node_certificates(&machine);
     machine.succeeds("cp -a conf old; rm conf/ca.key");
     machine.fails(renew, 1, "cannot read conf/ca.key");
     machine.succeeds("cp conf/node-ca.key conf/ca.key");
@@ -397,7 +413,8 @@ fn renewal_leaves_a_certificate_that_it_cannot_or_must_not_sign() {
 #[test]
 fn renewal_refuses_a_misplaced_certificate() {
     let renew = "troupemq init renew";
-    let machine = Machine::init(&format!("troupemq init cluster --nodes {NODES} --secure"));
+    let machine = Machine::init(&format!("troupemq init cluster --nodes {NODES}"));
+    add_node_certificates(&machine);
     machine.succeeds("cp conf/node2/node.crt conf/node2/node.key conf/node1");
     machine.succeeds("cp conf/node3/node.crt conf/node3/server.crt; cp -a conf/node1 own");
     let of_node2 = "node.crt: it is for node2, but config.xml is that of node1";
@@ -451,7 +468,7 @@ fn the_documented_commands_for_node_certificates_overwrite_nothing() {
     if interop_skipped("openssl") {
         return;
     }
-    let machine = Machine::init(&format!("troupemq init cluster --nodes {NODES} --secure"));
+    let machine = Machine::init(&format!("troupemq init cluster --nodes {NODES}"));
     let commands = format!(
         "cd conf\n{}",
         documented_block("docs/node-tls.md", "openssl req")
@@ -486,37 +503,32 @@ fn nothing_is_written_if_one_of_the_files_exists() {
 #[test]
 fn invalid_arguments_are_explained_and_write_nothing() {
     let machine = Machine::new();
-    let second = format!("cluster --nodes {NODES} --address 127.0.0.2");
+    let cluster = format!("cluster --nodes {NODES}");
     for (arguments, message) in [
         ("secure --host mqtt.example:8883", "without a port"),
+        ("cluster --nodes 127.0.0.1,127.0.0.2", "needs 3 nodes"),
         (
-            "cluster --nodes 127.0.0.1,127.0.0.2 --address 127.0.0.1",
-            "needs 3 nodes",
-        ),
-        (
-            &format!("cluster --nodes {NODES},127.0.0.2 --address 127.0.0.1"),
+            &format!("cluster --nodes {NODES},127.0.0.2"),
             "127.0.0.2 is twice",
         ),
         (
-            &format!("cluster --nodes {NODES},0.0.0.0 --address 127.0.0.1"),
+            &format!("cluster --nodes {NODES},0.0.0.0"),
             "not a machine's address",
         ),
         (
-            &format!("cluster --nodes {NODES} --address 127.0.0.4"),
-            "127.0.0.4 is not in --nodes",
+            &format!("cluster --nodes {NODES} --address 127.0.0.1"),
+            "run the command once without it",
         ),
         (
-            &format!("cluster --nodes {NODES} --secure --keep-certificate none"),
+            &format!("cluster --nodes {NODES} --keep-certificate none"),
             "cannot read none/ca.crt",
         ),
-        (&format!("{second} --secure"), "cannot be used with"),
-        (&second, "TROUPEMQ_CLUSTER_SECRET is not set"),
     ] {
         machine.fails(&format!("troupemq init {arguments}"), 2, message);
     }
     for secret in ["short", "<sixteen-characters>"] {
         machine.fails(
-            &format!("TROUPEMQ_CLUSTER_SECRET='{secret}' troupemq init {second}"),
+            &format!("TROUPEMQ_CLUSTER_SECRET='{secret}' troupemq init {cluster}"),
             2,
             "at least 16",
         );

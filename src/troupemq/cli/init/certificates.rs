@@ -40,6 +40,7 @@ pub(super) const SERVER: Profile = Profile {
     usages: &[ExtendedKeyUsagePurpose::ServerAuth],
 };
 
+/// Only renewed. Releases up to 0.6.0 wrote these files for the links between nodes.
 pub(super) const NODE: Profile = Profile {
     ca_name: "TroupeMQ node CA",
     ca_certificate: NODE_CA_CERTIFICATE,
@@ -71,26 +72,14 @@ impl Profile {
 
 /// The certificate and key of a new CA, and then those of the server that clients connect to.
 pub(super) fn for_clients(hosts: &[String]) -> Result<[NewFile; 4], rcgen::Error> {
-    let (issuer, [ca, ca_key]) = authority(&SERVER)?;
+    let (issuer, [ca, ca_key]) = authority()?;
     let others = hosts
         .iter()
         .map(String::as_str)
         .filter(|host| !LOOPBACK.contains(host));
     let names = others.chain(LOOPBACK).map(str::to_owned).collect();
-    let [certificate, key] = issue(&SERVER, "TroupeMQ", names, &issuer)?;
+    let [certificate, key] = issue(names, &issuer)?;
     Ok([ca, ca_key, certificate, key])
-}
-
-/// The files for TLS between nodes, in a folder for each node. They have their own CA, so that no
-/// client's certificate can pass as a node's.
-pub(super) fn for_nodes(names: &[String]) -> Result<Vec<NewFile>, rcgen::Error> {
-    let (issuer, [ca, ca_key]) = authority(&NODE)?;
-    let mut files = vec![ca_key];
-    for name in names {
-        let [certificate, key] = issue(&NODE, name, vec![name.clone()], &issuer)?;
-        files.extend([ca.clone(), certificate, key].map(|file| file.within(name)));
-    }
-    Ok(files)
 }
 
 pub(super) fn ca_parameters(common_name: &str) -> Result<CertificateParams, rcgen::Error> {
@@ -100,30 +89,23 @@ pub(super) fn ca_parameters(common_name: &str) -> Result<CertificateParams, rcge
     Ok(ca)
 }
 
-fn authority(profile: &Profile) -> Result<(Issuer<'static, KeyPair>, [NewFile; 2]), rcgen::Error> {
+fn authority() -> Result<(Issuer<'static, KeyPair>, [NewFile; 2]), rcgen::Error> {
     // The random part distinguishes the CAs of several brokers in one trust store.
-    let ca = ca_parameters(&format!("{} {}", profile.ca_name, random_text(8)))?;
+    let ca = ca_parameters(&format!("{} {}", SERVER.ca_name, random_text(8)))?;
     let key = new_key()?;
     let files = [
-        NewFile::public(profile.ca_certificate, ca.self_signed(&key)?.pem()),
-        NewFile::private(profile.ca_key, key.serialize_pem()),
+        NewFile::public(SERVER.ca_certificate, ca.self_signed(&key)?.pem()),
+        NewFile::private(SERVER.ca_key, key.serialize_pem()),
     ];
     Ok((Issuer::new(ca, key), files))
 }
 
-fn issue(
-    profile: &Profile,
-    common_name: &str,
-    names: Vec<String>,
-    issuer: &Issuer<'_, KeyPair>,
-) -> Result<[NewFile; 2], rcgen::Error> {
+fn issue(names: Vec<String>, issuer: &Issuer<'_, KeyPair>) -> Result<[NewFile; 2], rcgen::Error> {
     let key = new_key()?;
-    let certificate = profile
-        .subject(common_name, names)?
-        .signed_by(&key, issuer)?;
+    let certificate = SERVER.subject("TroupeMQ", names)?.signed_by(&key, issuer)?;
     Ok([
-        NewFile::public(profile.certificate, certificate.pem()),
-        NewFile::private(profile.key, key.serialize_pem()),
+        NewFile::public(SERVER.certificate, certificate.pem()),
+        NewFile::private(SERVER.key, key.serialize_pem()),
     ])
 }
 

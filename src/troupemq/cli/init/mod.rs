@@ -29,6 +29,8 @@ const SECRET_LEN_MIN: usize = 16;
 const PASSWORD_LEN: usize = 22;
 /// Fewer nodes tolerate no failure.
 const NODES_MIN: usize = 3;
+const NO_ADDRESS: &str = "--address no longer exists, because its file took passwords without TLS; run the command once \
+                          without it, and copy the folders node1, node2 and so on to their nodes";
 
 #[derive(Debug, Args)]
 #[command(after_long_help = EXAMPLES)]
@@ -51,14 +53,12 @@ enum Form {
         #[arg(long = "host", value_name = "NAME", required = true, value_parser = host)]
         hosts: Vec<String>,
     },
-    /// A cluster with logins, and optionally with TLS and a first operator
+    /// A cluster with TLS, logins and a first operator
     ///
-    /// With --secure, run it once, and copy a folder to each node. With --address, run it on the
-    /// first node first. That generates the cluster secret, and prints the command for each other
-    /// node, which takes the secret from TROUPEMQ_CLUSTER_SECRET.
+    /// Run it once, and copy a folder to each node. It generates the cluster secret, unless
+    /// TROUPEMQ_CLUSTER_SECRET has one.
     Cluster {
-        /// DNS names or IP addresses of all nodes, at least three, separated by commas and in the
-        /// same order on each node
+        /// DNS names or IP addresses of all nodes, at least three, separated by commas
         #[arg(
             long,
             value_name = "ADDRESSES",
@@ -67,26 +67,24 @@ enum Form {
             value_parser = node
         )]
         nodes: Vec<String>,
-        /// Write the file of this entry of --nodes, without TLS
-        #[arg(long, value_name = "ADDRESS", value_parser = node, required_unless_present = "secure")]
-        #[arg(conflicts_with_all = ["secure", "hosts", "keep_certificate"])]
-        address: Option<String>,
-        /// Write a folder for each node, with TLS for clients and nodes, an operator, and a console
-        /// that other machines reach
-        #[arg(long)]
-        secure: bool,
-        /// With --secure, a further name that clients connect to, such as a load balancer's; repeat
-        /// it for several
+        /// A further name that clients connect to, such as a load balancer's; repeat it for several
         #[arg(long = "host", value_name = "NAME", value_parser = host)]
         hosts: Vec<String>,
-        /// With --secure, a folder of `init secure` whose certificate the devices already trust
+        /// A folder of `init secure` whose certificate the devices already trust
         #[arg(long, value_name = "DIR", conflicts_with = "hosts")]
         keep_certificate: Option<PathBuf>,
+        /// Has no effect; scripts for earlier releases pass it
+        #[arg(long, hide = true)]
+        secure: bool,
+        /// Refused, with the command to use instead
+        #[arg(long, hide = true)]
+        address: Option<String>,
     },
     /// Renew the certificates in --output for two years, with the same CAs, names and keys
     ///
-    /// It replaces server.crt and node.crt, also in the folders node1, node2 and so on. Running
-    /// nodes load them without a restart, and devices need no change.
+    /// It replaces server.crt, and the node.crt that earlier releases wrote, also in the folders
+    /// node1, node2 and so on. Running nodes load them without a restart, and devices need no
+    /// change.
     Renew {
         /// Folder with ca.key or node-ca.key, if they are not in --output; repeat it for several
         #[arg(long, value_name = "DIR")]
@@ -98,8 +96,7 @@ const EXAMPLES: &str = "\
 Examples:
   troupemq init
   troupemq init secure --host mqtt.example.com
-  troupemq init cluster --nodes 10.0.0.1,10.0.0.2,10.0.0.3 --address 10.0.0.1
-  troupemq init cluster --nodes 10.0.0.1,10.0.0.2,10.0.0.3 --secure --host mqtt.example.com
+  troupemq init cluster --nodes 10.0.0.1,10.0.0.2,10.0.0.3 --host mqtt.example.com
   troupemq init renew --output /etc/troupemq --ca-keys /media/keys
 
 Exit status: 0 success, 1 a file exists or cannot be written or renewed, 2 usage error.";
@@ -152,15 +149,14 @@ fn init(InitArgs { output, form }: &InitArgs) -> Result<String, Error> {
         Some(Form::Renew { ca_keys }) => return renew::run(output, ca_keys),
         Some(Form::Secure { hosts }) => secure(output, hosts)?,
         Some(Form::Cluster {
+            address: Some(_), ..
+        }) => return Err(Error::Usage(NO_ADDRESS.to_owned())),
+        Some(Form::Cluster {
             nodes,
-            address,
             hosts,
             keep_certificate,
             ..
-        }) => match address {
-            Some(address) => cluster(output, nodes, address)?,
-            None => secure_cluster(output, nodes, hosts, keep_certificate.as_deref())?,
-        },
+        }) => cluster(output, nodes, hosts, keep_certificate.as_deref())?,
     };
     files::write_all(output, &files)?;
     let mut names = Vec::new();
@@ -201,33 +197,15 @@ fn secure(folder: &Path, hosts: &[String]) -> Result<Setup, Error> {
     })
 }
 
-fn cluster(folder: &Path, nodes: &[String], address: &str) -> Result<Setup, Error> {
-    let index = node_index(nodes, address).map_err(Error::Usage)?;
-    let secret = cluster_secret(index).map_err(Error::Usage)?;
-    let config = NewFile::private(
-        files::CONFIG,
-        xml::cluster(nodes, address, index + 1, &secret, None),
-    );
-    let others = if index == 0 {
-        steps::other_nodes(folder, nodes, &secret)
-    } else {
-        String::new()
-    };
-    Ok(Setup {
-        files: vec![config],
-        steps: others + &steps::cluster(folder, address),
-    })
-}
-
-/// Writes for all nodes at once, so that the keys of the CAs need not be on any of them.
-fn secure_cluster(
+/// Writes for all nodes at once, so that the key of the CA need not be on any of them.
+fn cluster(
     folder: &Path,
     nodes: &[String],
     hosts: &[String],
     kept: Option<&Path>,
 ) -> Result<Setup, Error> {
     check_nodes(nodes).map_err(Error::Usage)?;
-    let secret = cluster_secret(0).map_err(Error::Usage)?;
+    let secret = cluster_secret().map_err(Error::Usage)?;
     let (password, hash) = operator();
     let mut files = vec![password];
     let for_clients = if let Some(kept) = kept {
@@ -238,17 +216,16 @@ fn secure_cluster(
         [ca, certificate, key]
     };
     files.push(for_clients[0].clone());
-    let names = Vec::from_iter((1..=nodes.len()).map(|number| format!("node{number}")));
-    files.extend(certificates::for_nodes(&names)?);
-    for (index, (name, address)) in names.iter().zip(nodes).enumerate() {
-        let config = xml::cluster(nodes, address, index + 1, &secret, Some(&hash));
+    for (number, address) in (1..).zip(nodes) {
+        let name = &format!("node{number}");
+        let config = xml::cluster(nodes, address, number, &secret, &hash);
         files.push(NewFile::private(files::CONFIG, config).within(name));
         files.extend(for_clients.clone().map(|file| file.within(name)));
     }
     let host = nodes.first().filter(|_| kept.is_none());
     Ok(Setup {
         files,
-        steps: steps::secure_cluster(folder, nodes, host.map(String::as_str)),
+        steps: steps::cluster(folder, nodes, host.map(String::as_str)),
     })
 }
 
@@ -294,17 +271,7 @@ fn check_nodes(nodes: &[String]) -> Result<(), String> {
     Ok(())
 }
 
-/// Checks the list of nodes, and returns this node's position in it.
-fn node_index(nodes: &[String], address: &str) -> Result<usize, String> {
-    check_nodes(nodes)?;
-    nodes
-        .iter()
-        .position(|node| node == address)
-        .ok_or_else(|| format!("{address} is not in --nodes; list this node too"))
-}
-
-/// Only the first node generates a secret, because nodes with different secrets refuse each other.
-fn cluster_secret(index: usize) -> Result<String, String> {
+fn cluster_secret() -> Result<String, String> {
     // These characters need no escape in XML or in a shell, and cannot form a placeholder.
     let is_plain = |secret: &str| {
         secret
@@ -316,10 +283,7 @@ fn cluster_secret(index: usize) -> Result<String, String> {
         Some(_) => Err(format!(
             "{SECRET_VARIABLE} is invalid; use at least {SECRET_LEN_MIN} letters, digits or signs of +/=_-"
         )),
-        None if index == 0 => Ok(random_text(SECRET_LEN)),
-        None => Err(format!(
-            "{SECRET_VARIABLE} is not set; begin on the first of --nodes, which prints the command for this node"
-        )),
+        None => Ok(random_text(SECRET_LEN)),
     }
 }
 
@@ -349,14 +313,8 @@ mod tests {
     #[test]
     fn a_node_with_a_dns_name_listens_on_all_interfaces_and_advertises_the_name() {
         let nodes = ["a.example", "B.example", "2001:DB8:0::1"].map(|text| node(text).unwrap());
-        assert_eq!(
-            [
-                node_index(&nodes, "b.example"),
-                node_index(&nodes, "2001:db8::1")
-            ],
-            [Ok(1), Ok(2)]
-        );
-        let file = xml::cluster(&nodes, "b.example", 2, "secret", None);
+        assert_eq!(nodes, ["a.example", "b.example", "2001:db8::1"]);
+        let file = xml::cluster(&nodes, "b.example", 2, "secret", "hash");
         assert!(
             file.contains(
                 "<tcp><bind-address>0.0.0.0</bind-address><external-address>b.example</external-address>",

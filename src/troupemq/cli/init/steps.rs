@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use super::files::{CA_CERTIFICATE, CA_KEY, CONFIG, PASSWORD};
-use super::{PASSWORD_LEN, SECRET_VARIABLE, random_text};
+use super::{PASSWORD_LEN, random_text};
 
 const LOCAL_CONSOLE: &str = "The web console is at http://127.0.0.1:8888/console/.";
 const RENEWAL: &str = "Within two years, renew the certificates with `troupemq init renew`.";
@@ -48,47 +48,14 @@ The node reads neither {password} nor {ca_key}, so move them to a safe place aft
     )
 }
 
-/// The commands that configure all nodes but the first.
-pub(super) fn other_nodes(folder: &Path, nodes: &[String], secret: &str) -> String {
-    let list = nodes.join(",");
-    let command = format!(
-        "{SECRET_VARIABLE}={secret} troupemq init cluster --output {} --nodes {list}",
-        quoted(folder)
-    );
-    let steps: Vec<String> = nodes
-        .iter()
-        .skip(1)
-        .map(|node| format!("On {node}, run:\n  {command} --address {node}\n\n"))
-        .collect();
-    steps.concat()
-}
-
-pub(super) fn cluster(folder: &Path, address: &str) -> String {
-    let config = quoted(&folder.join(CONFIG));
-    let device = first_device(&format!("-h {address} -p 1883"));
-    format!(
-        "\
-Open port 7000 between the nodes, and start each. They wait for each other:
-  troupemq start --config {config}
-
-In another terminal on one node, check the cluster, add a device and publish with its login:
-  troupemq cluster status
-{device}
-
-For later starts, set TROUPEMQ_BOOTSTRAP=manual, so that nodes that lost their data create no empty cluster.
-Neither the clients nor the nodes use TLS. `troupemq init cluster --secure` writes files that do.
-{LOCAL_CONSOLE}"
-    )
-}
-
 /// `host` is a name in the certificate for clients. It is `None` if the certificate is that of a
 /// single node, which then becomes node1.
-pub(super) fn secure_cluster(folder: &Path, nodes: &[String], host: Option<&str>) -> String {
+pub(super) fn cluster(folder: &Path, nodes: &[String], host: Option<&str>) -> String {
     let [password, ca] = [PASSWORD, CA_CERTIFICATE].map(|name| quoted(&folder.join(name)));
     let (bootstrap, advice) = match host {
         Some(_) => (
             "",
-            "Set TROUPEMQ_BOOTSTRAP=manual if node1 keeps the data of a single node, and for all later starts.\nNodes without data then create no empty cluster.",
+            "To keep the data of a single node, give node1 its data directory, and start all nodes with TROUPEMQ_BOOTSTRAP=manual.",
         ),
         None => (
             "TROUPEMQ_BOOTSTRAP=manual ",

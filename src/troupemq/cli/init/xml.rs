@@ -2,9 +2,7 @@
 
 use std::net::IpAddr;
 
-use super::files::{
-    NODE_CA_CERTIFICATE, NODE_CERTIFICATE, NODE_KEY, SERVER_CERTIFICATE, SERVER_KEY,
-};
+use super::files::{SERVER_CERTIFICATE, SERVER_KEY};
 
 pub(super) fn local() -> String {
     let listeners = "
@@ -77,13 +75,12 @@ fn with_tls(any: &str, password_hash: &str) -> [String; 2] {
     [listeners, api]
 }
 
-/// With the hash of an operator's password, the clients, the console and the nodes use TLS.
 pub(super) fn cluster(
     nodes: &[String],
     address: &str,
     number: usize,
     secret: &str,
-    password_hash: Option<&str>,
+    password_hash: &str,
 ) -> String {
     let ip = address.parse::<IpAddr>().ok();
     let any = if ip.is_some_and(|ip| ip.is_ipv6()) {
@@ -98,17 +95,7 @@ pub(super) fn cluster(
             "<bind-address>{any}</bind-address><external-address>{address}</external-address>"
         ),
     };
-    let plain = format!(
-        "
-    <!-- Not encrypted. Add TLS before clients connect over a network that you do not trust. -->
-    <listeners>
-        <tcp-listener><port>1883</port><bind-address>{any}</bind-address></tcp-listener>
-    </listeners>"
-    );
-    let ([listeners, api], tls) = match password_hash {
-        Some(hash) => (with_tls(any, hash), node_tls()),
-        None => ([plain, LOCAL_API.to_owned()], String::new()),
-    };
+    let [listeners, api] = with_tls(any, password_hash);
     let nodes: Vec<String> = nodes
         .iter()
         .map(|node| format!("<node><host>{node}</host><port>7000</port></node>"))
@@ -120,10 +107,10 @@ pub(super) fn cluster(
         <enabled>true</enabled>
         <!-- The name must never change. -->
         <node-name>node{number}</node-name>
-        <!-- The same on all nodes. Whoever knows it can join the cluster. -->
+        <!-- The same on all nodes. It secures their encrypted links, and whoever knows it can join. -->
         <secret>{secret}</secret>
         <transport>
-            <tcp>{bind}<bind-port>7000</bind-port>{tls}</tcp>
+            <tcp>{bind}<bind-port>7000</bind-port></tcp>
         </transport>
         <discovery>
             <static>
@@ -141,17 +128,6 @@ pub(super) fn cluster(
         QUEUES,
         ADD_ONS,
     ])
-}
-
-fn node_tls() -> String {
-    format!(
-        "
-                <tls>
-                    <keystore><path>{NODE_CERTIFICATE}</path><private-key-path>{NODE_KEY}</private-key-path></keystore>
-                    <truststore><path>{NODE_CA_CERTIFICATE}</path></truststore>
-                </tls>
-            "
-    )
 }
 
 /// Each section begins with a line break.
