@@ -279,7 +279,15 @@ fn values_that_cannot_work_are_refused_with_a_message_that_helps() {
             "use one of mqtt, websocket",
         ),
         (
-            "loadBalancer: {enabled: true, nodePorts: {mqtt: 31883, websocket: 31883}}",
+            "loadBalancer: {enabled: true}\nsse: {enabled: true}",
+            "mqtt, websocket, sse without TLS: set tls.enabled=true, or loadBalancer.allowPlaintext=true",
+        ),
+        (
+            "loadBalancer: {enabled: true}\ntls: {enabled: true, secretName: a, only: false}",
+            "mqtt, websocket without TLS: set tls.only=true",
+        ),
+        (
+            "loadBalancer: {enabled: true, allowPlaintext: true, nodePorts: {mqtt: 31883, websocket: 31883}}",
             "node port 31883 is used by both",
         ),
         (

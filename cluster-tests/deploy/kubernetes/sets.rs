@@ -79,7 +79,7 @@ networkPolicy:
   apiFrom: [{ipBlock: {cidr: 192.0.2.0/24}}]
   connectorsTo: [{ipBlock: {cidr: 198.51.100.0/24}}]
   extraEgress: [{ports: [{port: 8443}]}]
-loadBalancer: {enabled: true}
+loadBalancer: {enabled: true, allowPlaintext: true}
 ";
 
 const POSTGRESQL: &str = "
@@ -154,11 +154,12 @@ authentication: {clientCertificate: {enabled: true, userName: SUBJECT_ALTERNATIV
     set("cert-manager", CERT_MANAGER),
     set("TLS between nodes", CLUSTER_TLS),
     Set {
-        warns_of: &["plaintext connections between nodes are allowed"],
+        warns_of: &["nodes without a certificate are accepted"],
         ..set(
             "TLS everywhere, in the middle of the change",
             "
 tls: {enabled: true, secretName: broker-tls}
+loadBalancer: {enabled: true}
 cluster: {tls: {enabled: true, secretName: node-tls, optional: true, hostnameVerification: false}}
 ",
         )
@@ -189,7 +190,7 @@ kubemq: {mqtt: {enabled: true, proxyProtocol: true, trustedProxies: [192.0.2.3]}
 sse: {enabled: true, trustedProxies: [192.0.2.4]}
 restApi: {enabled: true, port: 8890, trustedProxies: [192.0.2.5]}
 service: {type: NodePort, nodePorts: {mqtt: 31883}}
-loadBalancer: {enabled: true, nodePorts: {wss: 31884}}
+loadBalancer: {enabled: true, allowPlaintext: true, nodePorts: {wss: 31884}}
 commonLabels: {team: iot, tier: common}
 podLabels: {tier: pod}
 monitoring: {serviceMonitor: {enabled: true, labels: {tier: monitor}}, prometheusRule: {enabled: true}}
@@ -219,6 +220,7 @@ serviceAccount: {create: false, name: brokers}
         "
 loadBalancer:
   enabled: true
+  allowPlaintext: true
   class: example.com/fast
   annotations: {example.com/kind: internal}
   sourceRanges: [192.0.2.0/24, 2001:db8::/32]

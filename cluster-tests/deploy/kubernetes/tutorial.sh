@@ -69,7 +69,7 @@ python3() {
 case $step in
   install)
     ln -s "$repository/k8s" k8s
-    follow "Create certificates"
+    follow "Create a certificate"
     follow "Install three nodes"
     follow "Write a client"
     ;;

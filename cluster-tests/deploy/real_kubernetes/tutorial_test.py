@@ -8,7 +8,7 @@ from release import ReleaseTest
 
 PAGE = "docs/tutorial.md"
 SECTIONS = [
-    "Create certificates",
+    "Create a certificate",
     "Install three nodes",
     "Write a client",
     "Send a message",

@@ -66,7 +66,7 @@ listeners:
     # -- Connections allowed in a burst. Null means 1000 if perSecond is set.
     burst: null
 
-# TLS for clients. For TLS between pods, see cluster.tls.
+# TLS for clients. The traffic between pods is always encrypted.
 tls:
   # -- Adds listeners for MQTT over TLS and secure WebSocket.
   enabled: false
@@ -130,11 +130,11 @@ cluster:
   existingSecret: ""
   # -- The key of the cluster secret in the existing or generated Secret.
   secretKey: secret
-  # Mutual TLS between pods. Without it, pods authenticate with the secret but do not encrypt. To
-  # enable it on a running cluster, also set `optional`, wait for the rollout, then unset
-  # `optional`.
+  # Certificates for the links between pods, if a policy demands them. The links are encrypted
+  # without them too. To add them to a running cluster, also set `optional`, wait for the rollout,
+  # then unset `optional`.
   tls:
-    # -- Requires TLS between pods.
+    # -- Requires a certificate of each pod.
     enabled: false
     # -- A Secret with tls.crt, tls.key and ca.crt, shared by all pods. The certificate needs server
     # and client auth, the DNS name *.<name>-peers, and a CA that signs nothing else. If empty,
@@ -144,7 +144,7 @@ cluster:
     # -- Requires a pod's certificate to match its name. If false, any certificate signed by ca.crt
     # is accepted.
     hostnameVerification: true
-    # -- Allows plaintext connections to pods without TLS. For migration only.
+    # -- Also accepts pods without a certificate. For migration only.
     optional: false
     certManager:
       # -- Issues and renews the certificate with cert-manager 1.5 or later.
@@ -581,8 +581,11 @@ service:
 
 # A second Service, for external clients.
 loadBalancer:
-  # -- Creates the Service.
+  # -- Creates the Service. It needs tls.enabled without plaintext listeners, or allowPlaintext.
   enabled: false
+  # -- Also exposes ports without TLS, which carry passwords and messages unencrypted. For a load
+  # balancer that ends TLS itself, or a private network.
+  allowPlaintext: false
   # -- Annotations for your cloud provider.
   annotations: {}
   # -- spec.loadBalancerClass. Empty selects the default.

@@ -19,6 +19,17 @@ ports:
   {{- end }}
 {{- end -}}
 
+{{/* With tls.enabled, only the ports mqtt and websocket can lack TLS. */}}
+{{- define "troupemq.checkLoadBalancer" -}}
+{{- $plain := list -}}
+{{- range include "troupemq.clientPorts" . | fromYamlArray -}}
+{{- if or (not $.Values.tls.enabled) (has .name (list "mqtt" "websocket")) }}{{ $plain = append $plain .name }}{{ end -}}
+{{- end -}}
+{{- if and $plain (not .Values.loadBalancer.allowPlaintext) -}}
+{{- fail (printf "loadBalancer.enabled would expose %s without TLS: set %s, or loadBalancer.allowPlaintext=true" (join ", " $plain) (ternary "tls.only=true" "tls.enabled=true" .Values.tls.enabled)) -}}
+{{- end -}}
+{{- end -}}
+
 {{- define "troupemq.checkNodePorts" -}}
 {{- $names := list -}}
 {{- range include "troupemq.clientPorts" . | fromYamlArray }}{{ $names = append $names .name }}{{ end -}}

@@ -71,6 +71,7 @@ spec:
     {{- include "troupemq.selector" . | nindent 4 }}
   {{- include "troupemq.clientServicePorts" (list . .Values.service.nodePorts) | nindent 2 }}
 {{- if .Values.loadBalancer.enabled }}
+{{- include "troupemq.checkLoadBalancer" . }}
 ---
 # For clients outside.
 apiVersion: v1
