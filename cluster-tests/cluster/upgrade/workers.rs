@@ -39,3 +39,42 @@ async fn a_member_on_an_older_node_gets_a_repeat_and_a_refused_job_is_reported()
         member.reset();
     }
 }
+
+/// The older node merges the copies that it routes or delivers. No subscriber misses a message.
+#[tokio::test]
+#[ignore = "needs the program of the release before in TROUPEMQ_OLD_BIN"]
+async fn nodes_of_two_releases_serve_each_identifier_once_and_let_a_member_leave() {
+    let mut trio = Trio::new(Weight::Cluster, |_| {});
+    trio.nodes[2].program = Some(old_program());
+    trio.start_all();
+    trio.wait_ready();
+    let mut clients = Vec::new();
+    for node in [0, 2] {
+        let kept = Options::v5(&format!("kept-{node}")).persistent();
+        for options in [Options::v5(&format!("clean-{node}")), kept] {
+            let mut client = Client::connect(trio.mqtt(node), &options).await;
+            subscribe_as(&mut client, "a/b", AtLeastOnce, Some(1)).await;
+            subscribe_as(&mut client, "a/#", AtLeastOnce, Some(2)).await;
+            clients.push(client);
+        }
+    }
+    let mut member = Client::connect(trio.mqtt(0), &Options::v5("").manual_ack()).await;
+    member.subscribe("$share/g/a/b", AtLeastOnce).await;
+    for node in [0, 2] {
+        let payload = node.to_string();
+        let mut source = publisher(trio.mqtt(node)).await;
+        source.publish("a/b", payload.as_bytes(), AtLeastOnce).await;
+        for client in &mut clients {
+            let mut identifiers = Vec::new();
+            while identifiers.len() < 2 {
+                let copy = client.message().await;
+                assert_eq!(copy.payload, payload);
+                identifiers.extend(copy.properties.subscription_identifiers.iter().copied());
+            }
+            identifiers.sort_unstable();
+            assert_eq!(identifiers, [1, 2]);
+        }
+    }
+    // The cluster cannot store a wait for the backlog yet, which must not fail the UNSUBSCRIBE.
+    member.unsubscribe("$share/g/a/b").await;
+}

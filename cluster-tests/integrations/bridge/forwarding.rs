@@ -7,6 +7,7 @@ use super::mosquitto::{Mosquitto, PASSWORD};
 use super::{CONNECTOR, extension, login, start, topic};
 use crate::harness::client::{Client, Options, publish, user_property};
 use crate::harness::config::Config;
+use crate::harness::node::Node;
 use crate::harness::ports;
 use crate::integrations::kafka::support::{
     Extension, connect, subscriber, wait_failing, wait_running,
@@ -222,6 +223,25 @@ async fn overlapping_filters_bring_each_message_in_once() {
     }
     for topic in topics {
         assert_eq!(near.message().await.topic, topic);
+    }
+}
+
+/// The copy for the QoS 0 filter overtakes the queued one.
+#[tokio::test]
+async fn overlapping_filters_with_different_qos_bring_each_message_of_troupemq_in_once() {
+    let remote = Node::ready(Config::default());
+    let topics = [
+        topic("a/+/alarm", "SUB", "<max-qos>1</max-qos>"),
+        topic("a/#", "SUB", "<max-qos>0</max-qos>"),
+    ];
+    let (node, _extension) = start(remote.mqtt().port(), "", &topics.concat(), "");
+    let mut far = connect(remote.mqtt(), "far").await;
+    let mut near = subscriber(node.mqtt(), "a/#").await;
+    wait_running(&node, CONNECTOR);
+    for (topic, qos) in [("a/1/alarm", AtLeastOnce), ("a/1", AtMostOnce)].repeat(2) {
+        far.publish(topic, b"x", AtLeastOnce).await;
+        let message = near.message().await;
+        assert_eq!((&*message.topic, message.qos), (topic, qos));
     }
 }
 

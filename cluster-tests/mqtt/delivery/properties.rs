@@ -2,6 +2,8 @@
 //! `kill -9`, retained and as a will, to each protocol version. The tests compute the expected
 //! messages.
 
+use std::cmp::Reverse;
+
 use troupemq_mqtt::packet::{
     Publish, PublishProperties, RetainHandling, SubscriptionOptions, Will, WillProperties,
 };
@@ -427,30 +429,23 @@ impl Choice {
     }
 }
 
-/// The result of overlapping subscriptions: one copy with the highest QoS and all identifiers.
-/// RETAIN is kept if any has Retain As Published. There is no copy if No Local excludes them all.
-pub fn merged(choices: &[Choice], message: &Publish, own: bool) -> Option<Expected> {
-    let wanted: Vec<_> = choices
+/// The result of overlapping subscriptions: one copy for each identifier, with the highest QoS of
+/// its subscriptions. RETAIN is kept if any has Retain As Published. No Local excludes a
+/// subscription from its client's own message.
+fn copies(choices: &[Choice], message: &Publish, own: bool) -> Vec<Expected> {
+    let mut wanted: Vec<_> = choices
         .iter()
         .filter(|choice| !own || !choice.no_local)
         .collect();
-    let qos = wanted
-        .iter()
-        .map(|choice| choice.qos)
-        .max()?
-        .min(message.qos);
-    let retain = message.retain && wanted.iter().any(|choice| choice.retain_as_published);
-    let mut identifiers: Vec<u32> = wanted
-        .iter()
-        .filter_map(|choice| choice.identifier)
-        .collect();
-    identifiers.sort_unstable();
-    Some(Expected {
+    wanted.sort_by_key(|choice| (choice.identifier, Reverse(choice.qos)));
+    let copy = |same: &[&Choice]| Expected {
         message: message.clone(),
-        qos,
-        retain,
-        identifiers,
-    })
+        qos: same[0].qos.min(message.qos),
+        retain: message.retain && same.iter().any(|choice| choice.retain_as_published),
+        identifiers: Vec::from_iter(same[0].identifier),
+    };
+    let same = wanted.chunk_by(|a, b| a.identifier == b.identifier);
+    same.map(copy).collect()
 }
 
 /// A client with overlapping subscriptions.
@@ -499,7 +494,7 @@ impl Overlapping {
         let what = format!("{what} {:?}", self.choices);
         let mut expected: Vec<_> = messages
             .iter()
-            .filter_map(|message| merged(&self.choices, message, own))
+            .flat_map(|message| copies(&self.choices, message, own))
             .collect();
         let mut received = Vec::new();
         for _ in &expected {
@@ -507,8 +502,13 @@ impl Overlapping {
         }
         // Only messages of the same QoS keep their order [MQTT-4.6.0-5]. Each payload starts with
         // its QoS.
-        expected.sort_by_key(|expected| expected.message.payload[0]);
-        received.sort_by_key(|message| message.payload[0]);
+        expected.sort_by_key(|it| (it.message.payload[0], it.identifiers.clone()));
+        received.sort_by_key(|it| {
+            (
+                it.payload[0],
+                it.properties.subscription_identifiers.clone(),
+            )
+        });
         for (expected, received) in expected.iter().zip(&received) {
             expected.check(received, client.version, &what);
         }
@@ -522,7 +522,7 @@ impl Overlapping {
 }
 
 #[tokio::test]
-async fn overlapping_subscriptions_with_all_options_make_one_copy_of_each_message() {
+async fn overlapping_subscriptions_with_all_options_make_one_copy_for_each_identifier() {
     let _permit = acquire(Weight::Node);
     let mut node = Node::ready(Config::default());
     let mut publisher = Client::connect(node.mqtt(), &Options::v5("publisher")).await;

@@ -4,8 +4,11 @@
 //! of one chosen subscription would lose the message where the broker refused that subscription, or
 //! queued the message before it existed. So a packet counts as a copy only if the packet before it
 //! had the same message, for other subscriptions.
+//!
+//! A copy for a QoS 0 subscription can overtake the others, but is never queued. So it is left out
+//! whenever the broker has granted a higher QoS for its topic.
 
-use troupemq_mqtt::Message;
+use troupemq_mqtt::{Message, topic_filter};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The largest Subscription Identifier.
@@ -17,6 +20,31 @@ const IDENTIFIERS_LEN_MAX: usize = 256;
 /// removed.
 pub(super) fn identifier(filter: &str) -> u32 {
     u32::try_from(xxh3_64(filter.as_bytes()) % IDENTIFIER_MAX).unwrap_or_default() + 1
+}
+
+/// The subscriptions with an identifier that the remote broker has granted.
+#[derive(Default)]
+pub(super) struct Granted {
+    /// The identifiers of those with QoS 0.
+    at_most_once: Vec<u32>,
+    /// The filters of the others.
+    higher: Vec<String>,
+}
+
+impl Granted {
+    pub fn add(&mut self, filter: &str, is_at_most_once: bool) {
+        if is_at_most_once {
+            self.at_most_once.push(identifier(filter));
+        } else {
+            self.higher.push(filter.to_owned());
+        }
+    }
+
+    /// Whether a copy is for a QoS 0 subscription, and one with a higher QoS gets another.
+    pub fn has_better_copy(&self, topic: &str, identifiers: &[u32]) -> bool {
+        matches!(identifiers, [only] if self.at_most_once.contains(only))
+            && (self.higher.iter()).any(|filter| topic_filter::matches(filter, topic))
+    }
 }
 
 /// The last incoming message, and the subscriptions for which it has arrived.

@@ -24,7 +24,7 @@ use troupemq_server::actor::mailbox::clock;
 use troupemq_server::consumer::{Cause, LeftOut, PublishError, Publisher, Reporter, origin};
 
 use super::connect::{Connected, next_frame};
-use super::copies::{self, Copies};
+use super::copies::{self, Copies, Granted};
 use super::exchanges::{self, Incoming, Shared, Step};
 use super::forwarding::Forwarding;
 use super::job::Job;
@@ -102,6 +102,7 @@ pub(super) struct Link {
     /// Gets the refused filters when all are answered.
     subscribed: Option<oneshot::Sender<Vec<String>>>,
     copies: Copies,
+    granted: Granted,
     inbox: Vec<Received>,
     inbox_bytes: usize,
     /// `None` while a batch is being stored.
@@ -141,6 +142,7 @@ impl Link {
             refused_filters: Vec::new(),
             subscribed: Some(subscribed),
             copies: Copies::default(),
+            granted: Granted::default(),
             inbox: Vec::new(),
             inbox_bytes: 0,
             publisher: Some(publisher),
@@ -482,6 +484,14 @@ impl Link {
                 )));
             }
             Packet::Suback(suback) => {
+                if let Some(filter) = self.subscribing.get(&suback.packet_id)
+                    && !filter.starts_with("$share/")
+                    && let [code] = suback.reason_codes[..]
+                    && !code.is_error()
+                {
+                    self.granted
+                        .add(filter, code.byte() == QoS::AtMostOnce as u8);
+                }
                 self.subscription_answered(
                     suback.packet_id,
                     suback
@@ -694,6 +704,7 @@ impl Link {
         }
         let message = message
             .ok()
+            .filter(|_| !self.granted.has_better_copy(&topic, &identifiers))
             .filter(|message| !self.copies.is_copy(message, &identifiers));
         self.add_to_inbox(message.filter(|_| !is_repeated), qos, packet_id, incoming);
     }

@@ -21,7 +21,7 @@ mod trie;
 
 #[doc(hidden)]
 pub use client_filters::filter_weight;
-pub use collect::{ClientMatch, GroupMatch, Matches};
+pub use collect::{COPIES_MAX, ClientMatch, GroupMatch, Matches, merge_copies};
 #[doc(hidden)]
 pub use connected::ConnectedMembers;
 #[doc(hidden)]

@@ -114,31 +114,50 @@ fn filters_match_as_the_specification_says() {
     }
 }
 
+fn copies(table: &Table, topic: &str) -> Vec<(QoS, bool, Vec<u32>)> {
+    let found = table.matches(topic, None).clients.into_iter();
+    found
+        .map(|it| (it.qos, it.retain_as_published, it.subscription_ids.to_vec()))
+        .collect()
+}
+
 #[test]
-fn overlapping_subscriptions_make_one_copy_with_the_highest_qos_and_all_identifiers() {
+fn overlapping_subscriptions_make_one_copy_for_each_identifier() {
     let table = Table::new();
     subscribe(&table, "c", "a/b", 0, Some(1));
     subscribe(&table, "c", "a/+", 2, Some(2));
     subscribe(&table, "c", "#", 1, Some(1));
+    subscribe(&table, "c", "+/b", 0, None);
     let retained = SubscriptionOptions {
         retain_as_published: true,
         ..options(0)
     };
     table.subscribe(0, &"c".into(), &plain("a/#"), retained, None);
-    let matches = table.matches("a/b", None);
-    assert_eq!(matches.clients.len(), 1);
-    let copy = &matches.clients[0];
-    let mut ids = copy.subscription_ids.to_vec();
-    ids.sort_unstable();
-    // Two of them share an identifier (MQTT 5 section 3.3.4).
     assert_eq!(
-        (copy.qos, copy.retain_as_published, ids),
-        (QoS::ExactlyOnce, true, vec![1, 1, 2])
+        copies(&table, "a/b"),
+        [
+            (QoS::ExactlyOnce, false, vec![2]),
+            (QoS::AtLeastOnce, false, vec![1]),
+            (QoS::AtMostOnce, true, vec![])
+        ]
     );
 }
 
 #[test]
-fn many_clients_with_overlapping_subscriptions_get_one_copy_each() {
+fn the_last_copy_that_a_client_may_get_has_all_further_identifiers() {
+    let table = Table::new();
+    for id in 1..=100_u32 {
+        let levels = (0..7).map(|bit| if (id >> bit) & 1 == 1 { "+" } else { "a" });
+        let filter = levels.collect::<Vec<_>>().join("/");
+        subscribe(&table, "c", &filter, u8::from(id == 100), Some(id));
+    }
+    let mut expected = vec![(QoS::AtLeastOnce, false, Vec::from_iter(64..=100))];
+    expected.extend((1..64).map(|id| (QoS::AtMostOnce, false, vec![id])));
+    assert_eq!(copies(&table, "a/a/a/a/a/a/a"), expected);
+}
+
+#[test]
+fn the_copies_of_each_of_many_clients_are_adjacent() {
     let table = Table::new();
     for n in 0..200 {
         subscribe(&table, &format!("c{n}"), "a/b", 1, Some(1));
@@ -150,20 +169,11 @@ fn many_clients_with_overlapping_subscriptions_get_one_copy_each() {
         }
     }
     let matches = table.matches("a/b", None);
-    assert_eq!(matches.clients.len(), 200);
-    let ids: usize = matches
-        .clients
-        .iter()
-        .map(|m| m.subscription_ids.len())
-        .sum();
-    assert_eq!(ids, 200 + 100 + 20);
-    assert_eq!(
-        receivers(&table, "a/b")
-            .windows(2)
-            .filter(|w| w[0] == w[1])
-            .count(),
-        0
-    );
+    assert_eq!(matches.clients.len(), 200 + 100 + 20);
+    assert_eq!(matches.by_client().count(), 200);
+    for (index, copies) in matches.by_client() {
+        assert!(std::ptr::eq(&matches.clients[index], &copies[0]));
+    }
 }
 
 #[test]
@@ -632,8 +642,8 @@ fn apply(table: &Table, oracle: &mut Oracle, op: Op) {
     }
 }
 
-/// Client: (QoS, Retain As Published, identifiers).
-type Copies = BTreeMap<String, (QoS, bool, Vec<u32>)>;
+/// (Client, identifiers): (QoS, Retain As Published).
+type Copies = BTreeMap<(String, Vec<u32>), (QoS, bool)>;
 
 fn expected(
     subscriptions: &Oracle,
@@ -657,11 +667,10 @@ fn expected(
                 .or_insert(options.qos);
             *qos = options.qos.max(*qos);
         } else if !options.no_local || *client != publisher {
-            let copy = copies.entry(client_name(*client).to_string()).or_default();
+            let key = (client_name(*client).to_string(), Vec::from_iter(*id));
+            let copy = copies.entry(key).or_default();
             copy.0 = copy.0.max(options.qos);
             copy.1 |= options.retain_as_published;
-            copy.2.extend(id);
-            copy.2.sort_unstable();
         }
     }
     (any, copies, groups)
@@ -671,16 +680,8 @@ fn found(table: &Table, topic: &str, publisher: u8) -> (bool, Copies, BTreeMap<G
     let matches = table.matches(topic, Some(&client_name(publisher)));
     let mut copies = Copies::new();
     for m in matches.clients {
-        let mut ids = m.subscription_ids.to_vec();
-        ids.sort_unstable();
-        assert!(
-            copies
-                .insert(
-                    m.route.client.to_string(),
-                    (m.qos, m.retain_as_published, ids)
-                )
-                .is_none()
-        );
+        let key = (m.route.client.to_string(), m.subscription_ids.to_vec());
+        assert!(copies.insert(key, (m.qos, m.retain_as_published)).is_none());
     }
     let groups: BTreeMap<_, _> = matches
         .groups

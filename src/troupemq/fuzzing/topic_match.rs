@@ -118,7 +118,7 @@ impl World {
         let found = self.table.matches(&topic, publisher.as_ref());
 
         let mut any = false;
-        let mut clients: BTreeMap<ByteString, (QoS, bool, Vec<u32>)> = BTreeMap::new();
+        let mut clients: BTreeMap<(ByteString, Vec<u32>), (QoS, bool)> = BTreeMap::new();
         let mut groups: BTreeMap<GroupId, QoS> = BTreeMap::new();
         for (client, (_, filters)) in &self.sessions {
             for (filter, (options, identifier)) in filters
@@ -134,32 +134,21 @@ impl World {
                     let qos = groups.entry(group).or_default();
                     *qos = options.qos.max(*qos);
                 } else if !options.no_local || publisher.as_ref() != Some(client) {
-                    let copy = clients.entry(client.clone()).or_default();
+                    let key = (client.clone(), Vec::from_iter(*identifier));
+                    let copy = clients.entry(key).or_default();
                     *copy = (
                         options.qos.max(copy.0),
                         options.retain_as_published || copy.1,
-                        copy.2.clone(),
                     );
-                    copy.2.extend(identifier);
                 }
             }
         }
         assert_eq!(found.any, any, "{topic}");
         assert_eq!(found.clients.len(), clients.len(), "{topic}");
         for one in &found.clients {
-            let mut identifiers: Vec<u32> = one.subscription_ids.iter().copied().collect();
-            identifiers.sort_unstable();
-            let mut expected = clients
-                .remove(&one.route.client)
-                .expect("a subscriber, once");
-            expected.2.sort_unstable();
-            // An identifier that several subscriptions share appears once for each (MQTT 5 section
-            // 3.3.4).
-            assert_eq!(
-                (one.qos, one.retain_as_published, identifiers),
-                expected,
-                "{topic}"
-            );
+            let key = (one.route.client.clone(), one.subscription_ids.to_vec());
+            let copy = (one.qos, one.retain_as_published);
+            assert_eq!(Some(copy), clients.remove(&key), "{topic}");
         }
         assert_eq!(found.groups.len(), groups.len(), "{topic}");
         assert!(

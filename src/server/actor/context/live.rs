@@ -79,7 +79,7 @@ pub(crate) struct Waiting {
 impl Waiting {
     fn push(&mut self, held: Arc<Held>) {
         if let Some(sent) = &mut self.sent {
-            sent.sent(&held.message);
+            sent.sent(&held.message, &[]);
         }
         self.bytes += held.bytes;
         self.messages.push_back(held);
@@ -251,7 +251,7 @@ impl LiveSubscribers {
                 .any(|found| found.route.client == id)
             && let Some(sent) = &mut queue.waiting.lock().sent
         {
-            sent.changed(topic, former, value);
+            sent.changed(topic, former, value, &[]);
         }
     }
 

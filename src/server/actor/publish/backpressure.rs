@@ -16,7 +16,7 @@ use crate::actor::flow::receiver_window::{Delayed, Other, ReceiverKey, Usage, Wa
 use crate::actor::mailbox::clock;
 use crate::config::Backpressure;
 use crate::mqtt::{Message, QoS};
-use crate::routing::Matches;
+use crate::routing::{ClientMatch, Matches};
 
 use super::early_drops::{EarlyDrops, has_report_subscriber};
 use super::monitor;
@@ -80,19 +80,17 @@ pub(super) fn check(
         resources.memory_queue_max_bytes,
     ));
     // Each receiver with a queue, by its index for `Watched::at`.
-    let clients = matches
-        .clients
-        .iter()
-        .enumerate()
-        .filter(|(_, found)| found.qos != QoS::AtMostOnce)
-        .map(|(index, found)| {
-            let weight = if stored == in_memory || found.route.state().persistent {
-                stored
-            } else {
-                in_memory
-            };
-            (index, Usage(found.route.routed()), weight)
-        });
+    let clients = matches.by_client().filter_map(|(index, copies)| {
+        let route = &copies.first().filter(|it| it.qos != QoS::AtMostOnce)?.route;
+        let weight = if stored == in_memory || route.state().persistent {
+            stored
+        } else {
+            in_memory
+        };
+        // Like a large message, many copies take at most the whole queue.
+        let weight = (weight * queued_copies(copies) as u32).min(weight.max(FULL));
+        Some((index, Usage(route.routed()), weight))
+    });
     let groups = (matches.clients.len()..)
         .zip(&matches.groups)
         .filter(|(_, found)| found.qos != QoS::AtMostOnce);
@@ -113,6 +111,14 @@ pub(super) fn check(
         .filter(|(index, ..)| !early_drops.has(*index))
         .for_each(|(_, usage, weight)| usage.add(weight, via_outbox));
     Ok(early_drops)
+}
+
+/// How many copies of the first client in `copies` count towards the limits of its queue.
+fn queued_copies(copies: &[ClientMatch]) -> usize {
+    let is_queued = |copy: &&ClientMatch| {
+        Arc::ptr_eq(&copy.route, &copies[0].route) && copy.qos != QoS::AtMostOnce
+    };
+    copies.iter().take_while(is_queued).count()
 }
 
 /// Asks the monitor of each receiver whose window is full whether the message waits, passes or is
@@ -139,7 +145,7 @@ fn wait_or_drop<'a>(
     let mut slow = None;
     let mut lagging = 0;
     let mut early_drops = EarlyDrops::default();
-    let is_shared = matches.clients.len() + matches.groups.len() > 1;
+    let is_shared = receivers(matches).nth(1).is_some();
     // Check all of them, so that their queues are read in parallel.
     without_room.for_each(|(index, usage, weight)| {
         let ask = || {
@@ -162,7 +168,10 @@ fn wait_or_drop<'a>(
             Verdict::Ignore => lagging += 1,
             Verdict::Drop => {
                 lagging += 1;
-                early_drops.push(index, offer.now_ms);
+                let copies = queued_copies(matches.clients.get(index..).unwrap_or_default());
+                for index in index..index + copies.max(1) {
+                    early_drops.push(index, offer.now_ms);
+                }
             }
         }
     });
@@ -194,8 +203,14 @@ pub(crate) fn delay(node: &ServerContext, full: ReceiverKey, matches: &Matches) 
     node.limits.windows.delay(full, &emptiest(node, matches))
 }
 
+/// The index of each receiver for `Watched::at`. A client with several copies is one receiver.
+fn receivers(matches: &Matches) -> impl Iterator<Item = usize> {
+    let groups = (matches.clients.len()..).take(matches.groups.len());
+    matches.by_client().map(|(index, _)| index).chain(groups)
+}
+
 fn all(node: &ServerContext, matches: &Matches) -> impl Iterator<Item = (Watched, QoS)> {
-    (0..).map_while(|index| Watched::at(node, matches, index))
+    receivers(matches).filter_map(|index| Watched::at(node, matches, index))
 }
 
 /// The receivers of a message that are most likely to have room while it waits.

@@ -38,21 +38,25 @@ fn report_dropped(
     matches: &Matches,
     targets: &[LocalTarget],
 ) {
-    let qos_of: BTreeMap<u64, QoS> = targets.iter().map(|it| (it.connection, it.qos)).collect();
+    let local = matches.clients.iter().filter_map(|found| {
+        let at = connection_of(found.route.state()).filter(|it| node.is_local(it.key()))?;
+        Some((at.connection, &found.route.client))
+    });
+    let clients: BTreeMap<_, _> = local.collect();
     let marked = Shortage::QueueMemory.mark(message);
     let now_ms = clock::wall_ms();
-    for found in &matches.clients {
-        let local = connection_of(found.route.state()).filter(|it| node.is_local(it.key()));
-        let Some(&qos) = local.and_then(|it| qos_of.get(&it.connection)) else {
+    for target in targets {
+        let Some(&client) = clients.get(&target.connection) else {
             continue;
         };
+        let qos = target.qos;
         let (message, reason) = if qos == QoS::AtMostOnce {
             (message, DropReason::Qos0MemoryExceeded)
         } else {
             (&marked, DropReason::ClientMessageQueueFull)
         };
         let lost = delivery(message, qos, false, SubscriptionIds::new());
-        let receiver = Receiver::Client(found.route.client.clone());
+        let receiver = Receiver::Client(client.clone());
         node.signals.dropped(&lost, receiver, reason, now_ms);
     }
 }

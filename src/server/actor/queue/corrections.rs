@@ -9,9 +9,10 @@ use crate::actor::publish;
 use crate::actor::retained::next_correction;
 use crate::actor::retained::state::sent_values::{QueueEnds, SentValues};
 use crate::mqtt::packet::RetainHandling;
-use crate::mqtt::{Delivery, Message, QoS, SubscriptionFilter, topic_filter};
+use crate::mqtt::{Message, QoS, SubscriptionFilter, topic_filter};
 use crate::replica::State;
 use crate::replica::command::SubscriptionRecord;
+use crate::routing::{ClientMatch, merge_copies};
 
 impl Queue {
     /// Passes a delivery to the client actor.
@@ -88,29 +89,34 @@ impl Queue {
         let mut wildcards = None;
         while !batch.is_full()
             && self.own.fast_path.in_flight() < window
-            && let Some(message) = next()
+            && let Some((message, entry)) = next()
         {
-            let delivery = self.correction_for(&grant, &message, &mut wildcards);
-            if delivery
-                .as_ref()
-                .is_some_and(|it| it.qos != QoS::AtMostOnce)
-            {
-                let path = &self.own.fast_path;
-                let position = path.finished.get() + path.in_flight() as u64 + 1;
-                local.note_correction(self.connection, &message, position);
+            let copies = self.copies_for(&grant, &message, &mut wildcards);
+            for copy in copies.into_iter().flatten() {
+                if entry.is_current_for(&copy.subscription_ids) {
+                    continue;
+                }
+                // It may repeat a message, so it never has QoS 2.
+                let qos = copy.qos.min(message.qos).min(QoS::AtLeastOnce);
+                if qos != QoS::AtMostOnce {
+                    let path = &self.own.fast_path;
+                    let position = path.finished.get() + path.in_flight() as u64 + 1;
+                    local.note_correction(self.connection, &message, position);
+                }
+                let delivery = publish::delivery(&message, qos, true, copy.subscription_ids);
+                self.send_ahead([delivery], batch);
             }
-            self.send_ahead(delivery, batch);
         }
     }
 
-    /// Returns `None` unless a subscription takes this retained message. `wildcards` caches the
+    /// The copies for the subscriptions that take this retained message. `wildcards` caches the
     /// subscriptions that cannot be looked up by topic.
-    fn correction_for(
+    fn copies_for(
         &self,
         grant: &Grant,
         message: &Arc<Message>,
         wildcards: &mut Option<Vec<SubscriptionRecord>>,
-    ) -> Option<Delivery> {
+    ) -> Option<Vec<ClientMatch>> {
         let node = self.local.node();
         let acls = node
             .auth_service()
@@ -144,10 +150,15 @@ impl Queue {
                 && !(it.options.no_local && may_be_own)
                 && topic_filter::matches(&it.filter.filter, &message.topic)
         });
-        let granted = matching.clone().map(|it| it.options.qos).max()?;
-        // It may repeat a message, so it never has QoS 2.
-        let qos = granted.min(message.qos).min(QoS::AtLeastOnce);
-        let identifiers = matching.filter_map(|it| it.identifier).collect();
-        Some(publish::delivery(message, qos, true, identifiers))
+        let route = node.routing.client(grant.client())?;
+        let copy = |it: &SubscriptionRecord| ClientMatch {
+            route: Arc::clone(&route),
+            qos: it.options.qos,
+            retain_as_published: true,
+            subscription_ids: it.identifier.into_iter().collect(),
+        };
+        let mut copies = matching.map(copy).collect();
+        merge_copies(&mut copies);
+        Some(copies)
     }
 }

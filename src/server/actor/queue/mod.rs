@@ -330,7 +330,12 @@ impl Queue {
         if self.is_retained_feed_full() {
             return dropped(&delivery, DropReason::ClientMessageQueueFull);
         }
-        let live = (!retained && self.has_retained()).then(|| Arc::clone(&delivery.message));
+        let live = (!retained && self.has_retained()).then(|| {
+            (
+                Arc::clone(&delivery.message),
+                delivery.subscription_ids.clone(),
+            )
+        });
         let keeps_place = !retained && self.keeps_place(&delivery);
         let qos = delivery.qos;
         if !self
@@ -339,8 +344,8 @@ impl Queue {
         {
             return;
         }
-        if let Some(live) = live {
-            self.on_live(&live);
+        if let Some((live, identifiers)) = live {
+            self.on_live(&live, &identifiers);
         }
         if keeps_place {
             self.keep_place(qos);

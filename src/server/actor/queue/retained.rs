@@ -161,9 +161,9 @@ impl Queue {
     }
 
     /// Notes a live message that the in-memory queue has accepted.
-    pub(super) fn on_live(&self, message: &Message) {
+    pub(super) fn on_live(&self, message: &Message, identifiers: &[u32]) {
         if let Some(feed) = self.own.retained.borrow_mut().as_mut() {
-            feed.on_live(message, &**self.local.node());
+            feed.on_live(message, identifiers, &**self.local.node());
             feed.place_updated(self.waiting.queue().next_number(), Some(message));
         }
     }
@@ -367,7 +367,7 @@ impl Queue {
         };
         let node = &**self.local.node();
         if !entry.retained_origin {
-            let ahead = feed.on_live_entry(entry.seq, message, node);
+            let ahead = feed.on_live_entry(entry.seq, message, &entry.subscription_ids, node);
             drop(slot);
             self.send_ahead(ahead, batch);
             return EntryStep::Send;
@@ -414,12 +414,9 @@ impl Queue {
                 .pop(&self.local, 0, now_ms, |number, _| order.allows(number))
             {
                 Pop::Deliver(live) => {
-                    let ahead = self
-                        .own
-                        .retained
-                        .borrow_mut()
-                        .as_mut()
-                        .map(|feed| feed.take_ahead_of(number, &live.message));
+                    let ahead = self.own.retained.borrow_mut().as_mut().map(|feed| {
+                        feed.take_ahead_of(number, &live.message, &live.subscription_ids)
+                    });
                     self.send_ahead(ahead.unwrap_or_default(), batch);
                     batch.add(Some(&live.message));
                     self.hand_over(ClientItem::Deliver(live));

@@ -48,17 +48,22 @@ impl Local {
             return;
         }
         let message = &delivery.message;
+        let identifiers = &delivery.subscription_ids;
         let all = &mut self.corrections.borrow_mut().by_connection;
         if is_retained(message) && delivery.dup && delivery.qos == QoS::ExactlyOnce {
-            all.entry(connection).or_default().resent_qos2(message);
+            all.entry(connection)
+                .or_default()
+                .resent_qos2(message, identifiers);
         } else if is_retained(message)
             && (!is_scanned || clock::wall_ms().abs_diff(message.received_at_ms) < RECENT_MS)
         {
-            all.entry(connection).or_default().sent(message);
+            all.entry(connection)
+                .or_default()
+                .sent(message, identifiers);
         } else if let Some(values) = all.get_mut(&connection)
             && values.may_be_outdated(&message.topic)
         {
-            values.sent(message);
+            values.sent(message, identifiers);
         }
     }
 
@@ -106,7 +111,7 @@ impl Local {
                     |_| true,
                     || node.retained_changes.barriers.lock().request(),
                 );
-                std::iter::from_fn(|| next_correction(node, values, 0)).collect()
+                std::iter::from_fn(|| Some(next_correction(node, values, 0)?.0)).collect()
             });
         }
         corrections.keep_within_budget(self);
@@ -125,11 +130,12 @@ impl Corrections {
     pub(super) fn take_changes(&mut self, local: &Local) {
         let changes = &local.node().retained_changes;
         for change in changes.take(local.arbiter(), &mut self.reported) {
-            for connection in change.connections {
+            for (connection, identifiers) in change.connections {
                 self.by_connection.entry(connection).or_default().changed(
                     &change.topic,
                     change.former,
                     change.value,
+                    &identifiers,
                 );
             }
         }
@@ -171,12 +177,12 @@ impl Corrections {
     }
 }
 
-/// Takes the next message that must be sent. A deletion has no publisher.
+/// Takes the next message that must be sent, with its topic's entry. A deletion has no publisher.
 pub(crate) fn next_correction(
     node: &ServerContext,
     values: &mut SentValues,
     connected_at_ms: u64,
-) -> Option<Arc<Message>> {
+) -> Option<(Arc<Message>, Entry)> {
     loop {
         let (topic, entry) = values.pop_due()?;
         let (stored, _) = read_stored(node, &topic)?;
@@ -198,10 +204,10 @@ pub(crate) fn next_correction(
                 && may_be_deleted(node, &topic, &entry, connected_at_ms))
             .then(|| deletion(&topic)),
         };
-        if let Some(message) = &correction
-            && (is_newer || !exceeds_limit(node, &entry, message))
+        if let Some(message) = correction
+            && (is_newer || !exceeds_limit(node, &entry, &message))
         {
-            return correction;
+            return Some((message, entry));
         }
     }
 }

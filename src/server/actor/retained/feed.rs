@@ -605,8 +605,13 @@ impl RetainedFeed {
                 .any(|unsent| unsent.message.topic == topic)
     }
 
-    /// Handles a live message's topic now in every scan that has not reached it.
-    pub(crate) fn on_live(&mut self, live: &Message, source: &impl RetainedSource) {
+    /// Handles a live copy's topic now in every scan that has not reached it.
+    pub(crate) fn on_live(
+        &mut self,
+        live: &Message,
+        identifiers: &[u32],
+        source: &impl RetainedSource,
+    ) {
         let mut stored = None;
         self.scans.for_each_matching(&live.topic, |scan| {
             let hash = self.hasher.hash_one(&*live.topic);
@@ -614,6 +619,7 @@ impl RetainedFeed {
                 .cursor
                 .is_before(source.shard_of(&live.topic), &live.topic)
                 || scan.skipped.contains(&hash)
+                || is_for_another(live, identifiers, scan.wanted.identifier)
             {
                 return;
             }
@@ -634,24 +640,34 @@ impl RetainedFeed {
         &mut self,
         seq: u64,
         live: &Message,
+        identifiers: &[u32],
         source: &impl RetainedSource,
     ) -> Vec<Delivery> {
         if seq < self.live_from_seq {
             return Vec::new();
         }
-        self.on_live(live, source);
-        self.take_ahead_of(u64::MAX, live)
+        self.on_live(live, identifiers, source);
+        self.take_ahead_of(u64::MAX, live, identifiers)
     }
 
     /// Takes the messages to send before the live message with this arrival number, if it cannot
     /// wait any longer.
-    pub(crate) fn take_ahead_of(&mut self, number: u64, live: &Message) -> Vec<Delivery> {
-        let mut ahead = take_topic(&mut self.ready, &live.topic);
+    pub(crate) fn take_ahead_of(
+        &mut self,
+        number: u64,
+        live: &Message,
+        identifiers: &[u32],
+    ) -> Vec<Delivery> {
+        let mut ahead = take_all(&mut self.ready, |it| it.message.topic == live.topic);
         let updated = self.updated.extract_if(.., |it| {
             it.before <= Some(number) && it.delivery.message.topic == live.topic
         });
         ahead.extend(updated.map(|updated| updated.delivery));
-        for behind in take_topic(&mut self.stored, &live.topic) {
+        let is_replaced = |it: &Delivery| {
+            it.message.topic == live.topic
+                && !is_for_another(live, identifiers, it.subscription_ids.first().copied())
+        };
+        for behind in take_all(&mut self.stored, is_replaced) {
             self.superseded.push(behind.message.topic.clone());
             ahead.extend(ahead_of(live, behind, true));
         }
@@ -706,12 +722,18 @@ fn ahead_of(live: &Message, delivery: Delivery, is_durable: bool) -> Option<Deli
     Some(delivery)
 }
 
-fn take_topic(deliveries: &mut VecDeque<Delivery>, topic: &str) -> Vec<Delivery> {
+/// Whether a live copy with the RETAIN flag is for another subscription. It then cannot stand for the
+/// retained message of this one, which may have begun too late for a live copy of its own.
+fn is_for_another(live: &Message, identifiers: &[u32], identifier: Option<u32>) -> bool {
+    live.retain && !identifier.map_or(identifiers.is_empty(), |it| identifiers.contains(&it))
+}
+
+fn take_all(
+    deliveries: &mut VecDeque<Delivery>,
+    is_taken: impl Fn(&Delivery) -> bool,
+) -> Vec<Delivery> {
     let mut taken = Vec::new();
-    while let Some(at) = deliveries
-        .iter()
-        .position(|delivery| delivery.message.topic == topic)
-    {
+    while let Some(at) = deliveries.iter().position(&is_taken) {
         taken.extend(deliveries.remove(at));
     }
     taken

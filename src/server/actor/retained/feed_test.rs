@@ -159,7 +159,7 @@ fn a_live_message_waits_for_the_retained_one_which_is_then_skipped() {
         assert!(!feed.holds_back(&topic));
         for at_ms in [2, 3] {
             let live = message(&topic, QOS1, at_ms, retain);
-            feed.on_live(&live, &store);
+            feed.on_live(&live, &[], &store);
             if retain {
                 store.put(live);
             }
@@ -178,8 +178,8 @@ fn a_message_that_is_delivered_live_is_not_sent_again_as_retained() {
     let replacing = message(&topic, QOS1, 2, true);
     let new = message("t/~new", QOS1, 2, true);
     store.put(Arc::clone(&replacing));
-    feed.on_live(&replacing, &store);
-    feed.on_live(&new, &store);
+    feed.on_live(&replacing, &[], &store);
+    feed.on_live(&new, &[], &store);
     store.put(new);
     let sent = drain(&mut feed, &store);
     assert_eq!(
@@ -260,7 +260,7 @@ fn a_stored_page_behind_a_live_entry_is_skipped_and_sent_from_memory_below_qos_2
     for (retain, expected) in [(false, vec![QOS1]), (true, vec![])] {
         let store = Store::of(2, QoS::ExactlyOnce);
         let (mut feed, _) = subscribed(&store, wanted(QoS::ExactlyOnce, true), &[]);
-        let ahead = feed.on_live_entry(1, &message("t/1", QOS1, 2, retain), &store);
+        let ahead = feed.on_live_entry(1, &message("t/1", QOS1, 2, retain), &[], &store);
         assert_eq!(
             ahead
                 .iter()
@@ -331,9 +331,31 @@ fn a_live_message_changes_only_its_own_of_many_scans() {
         };
         feed.resume(wanted, RetainedCursor::start_of(ShardId(0)), &store);
     }
-    feed.on_live(&message("t/700", QOS1, 2, false), &store);
+    feed.on_live(&message("t/700", QOS1, 2, false), &[], &store);
     assert_eq!(feed.size_bytes(), 1001 * DELIVERY_BYTES + SKIPPED_BYTES);
     assert!(feed.cancel("+/700") && feed.cancel("+/0"));
     assert_eq!(feed.size_bytes(), 999 * DELIVERY_BYTES);
     assert_eq!(feed.due().unwrap(), "+/1");
+}
+
+#[test]
+fn a_live_copy_replaces_only_the_retained_message_for_its_own_identifier() {
+    let store = Store::of(1, QOS1);
+    let live = message("t/0", QOS1, 1, true);
+    for (identifier, is_replaced) in [(Some(1), true), (Some(2), false), (None, false)] {
+        let wanted = Wanted {
+            identifier,
+            ..wanted(QOS1, true)
+        };
+        let (mut feed, _) = subscribed(&store, wanted.clone(), &[]);
+        assert!(feed.on_live_entry(1, &live, &[1], &store).is_empty());
+        assert_eq!(feed.is_superseded("t/0"), is_replaced);
+
+        let mut feed = RetainedFeed::new(0);
+        feed.resume(wanted, RetainedCursor::start_of(ShardId(0)), &store);
+        feed.on_live(&live, &[1], &store);
+        let mut page = Page::default();
+        feed.fill(&mut page, (QOS1, identifier), &store);
+        assert_eq!(page.entries.is_empty(), is_replaced);
+    }
 }

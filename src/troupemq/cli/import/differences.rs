@@ -63,7 +63,7 @@ const OF_OPTIONS: &[(&str, &[When], &str)] = &[
     (
         "allow_duplicate_messages",
         &[Absent],
-        "overlapping subscriptions get a message once, with their highest QoS; \
+        "overlapping subscriptions get a message once, with their highest QoS, unless their Subscription Identifiers differ; \
          Mosquitto sends MQTT 5 clients a copy for each, and MQTT 3 clients the QoS of the first match",
     ),
     (

@@ -14,7 +14,7 @@ use crate::actor::context::live::LIVE_ARBITER;
 use crate::actor::mailbox::clock;
 use crate::actor::retained::state::sent_values::Value;
 use crate::cluster::node_id;
-use crate::mqtt::Message;
+use crate::mqtt::{Message, SubscriptionIds};
 use crate::replica::{ConnectionRef, ShardId, State};
 
 /// At least this many deletions are remembered.
@@ -25,7 +25,8 @@ pub(crate) struct Change {
     pub(crate) topic: Arc<str>,
     pub(crate) former: Value,
     pub(crate) value: Value,
-    pub(crate) connections: Vec<u64>,
+    /// A connection appears once for each of its copies.
+    pub(crate) connections: Vec<(u64, SubscriptionIds)>,
 }
 
 #[derive(Default)]
@@ -133,8 +134,8 @@ impl ServerContext {
         former: Option<&Message>,
         message: Option<&Message>,
     ) {
-        let mut by_arbiter: BTreeMap<usize, Vec<u64>> = BTreeMap::new();
-        for found in &self.routing.matches(topic, publisher).clients {
+        let mut by_arbiter: BTreeMap<usize, Vec<_>> = BTreeMap::new();
+        for found in self.routing.matches(topic, publisher).clients {
             if let Some(key) = found
                 .route
                 .state()
@@ -145,7 +146,7 @@ impl ServerContext {
                 by_arbiter
                     .entry(local.arbiter())
                     .or_default()
-                    .push(local.connection);
+                    .push((local.connection, found.subscription_ids));
             }
         }
         if by_arbiter.is_empty() {

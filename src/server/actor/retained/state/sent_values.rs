@@ -6,19 +6,26 @@
 //! fails. So the subscriber's node compares both ends, and sends the stored message as a
 //! *correction* if they still differ when nothing is in transit.
 //!
+//! A client may pass each copy of a message to another handler, by its Subscription Identifier. So
+//! the ends agree only if the last copy for each identifier had the stored value.
+//!
 //! A topic has an entry only until both ends agree. Without an entry, the subscriber is known to
 //! have the stored value. docs/internals/retained-messages.md describes the steps.
 
 use std::collections::BTreeMap;
 use std::mem::take;
 
+use smallvec::SmallVec;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::mqtt::Message;
 use crate::replica::retained::UnconfirmedValue;
+use crate::routing::COPIES_MAX;
 
 /// The memory of an entry, without its topic.
 const ENTRY_BYTES: usize = 160;
+/// Stands for the subscriptions without an identifier.
+const NO_IDENTIFIER: u32 = 0;
 
 /// Identifies the content of a message, so that no entry holds a payload. Sessions store the hash,
 /// so it must be the same on all nodes.
@@ -67,9 +74,11 @@ pub(crate) struct Stored {
 }
 
 /// What is known about one topic.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub(crate) struct Entry {
     pub(crate) sent: Value,
+    /// The hash of the last value for each Subscription Identifier, as far as it is known.
+    copies: SmallVec<[(u32, u64); 1]>,
     /// The value of the last change since the entry was made.
     pub(crate) changed: Option<Value>,
     /// The stored value that differed from `sent`.
@@ -93,6 +102,7 @@ impl Entry {
     fn new(sent: Value) -> Self {
         Self {
             sent,
+            copies: SmallVec::new(),
             changed: None,
             expected: Value::NONE,
             has_deletion: false,
@@ -103,6 +113,41 @@ impl Entry {
             agreed_index: None,
         }
     }
+
+    /// Whether the last copy with these identifiers is known to have had the value `expected`.
+    pub(crate) fn is_current_for(&self, identifiers: &[u32]) -> bool {
+        keys(identifiers).all(|key| self.copies.contains(&(key, self.expected.hash)))
+    }
+
+    /// The last value, if the subscriber has it for all identifiers.
+    fn common(&self) -> Value {
+        if self.copies.iter().all(|(_, hash)| *hash == self.sent.hash) {
+            self.sent
+        } else {
+            Value::UNKNOWN
+        }
+    }
+
+    /// Gives these identifiers the value, unless they have one.
+    fn add_copy(&mut self, identifiers: &[u32], value: Value) {
+        for key in keys(identifiers) {
+            if self.copies.len() < COPIES_MAX && self.copies.iter().all(|(it, _)| *it != key) {
+                self.copies.push((key, value.hash));
+            }
+        }
+    }
+
+    fn set_sent(&mut self, identifiers: &[u32], value: Value) {
+        self.sent = value;
+        self.copies
+            .retain(|(known, _)| keys(identifiers).all(|key| key != *known));
+        self.add_copy(identifiers, value);
+    }
+}
+
+fn keys(identifiers: &[u32]) -> impl Iterator<Item = u32> {
+    let none = identifiers.is_empty().then_some(NO_IDENTIFIER);
+    identifiers.iter().copied().take(COPIES_MAX).chain(none)
 }
 
 /// The ends of a subscriber's queues at one moment.
@@ -152,8 +197,9 @@ impl SentValues {
 
     /// The memory of the topics that differ. The others leave within two ticks.
     pub(crate) fn differing_bytes(&self) -> usize {
-        let passing = self.active.keys().chain(self.quiet.keys());
-        self.bytes - passing.map(|topic| entry_bytes(topic)).sum::<usize>()
+        let passing = self.active.iter().chain(&self.quiet);
+        let passing = passing.map(|(topic, entry)| entry_bytes(topic, entry));
+        self.bytes - passing.sum::<usize>()
     }
 
     /// Whether a message that was read from the replica may have been replaced or overtaken since.
@@ -162,12 +208,12 @@ impl SentValues {
     }
 
     /// Records a message that the subscriber was given.
-    pub(crate) fn sent(&mut self, message: &Message) {
+    pub(crate) fn sent(&mut self, message: &Message, identifiers: &[u32]) {
         let topic = &*message.topic;
         if is_retained(message) {
             let value = Value::of(message);
             self.update(topic, value, |entry| {
-                entry.sent = value;
+                entry.set_sent(identifiers, value);
                 entry.lifetime_ms = lifetime_ms(message);
                 entry.was_refused = false;
                 entry.has_delivery = true;
@@ -181,21 +227,34 @@ impl SentValues {
 
     /// Like `sent`, for a retained QoS 2 message with DUP. The client may discard it, and would then
     /// keep a QoS 1 message that was resent before it.
-    pub(crate) fn resent_qos2(&mut self, message: &Message) {
+    pub(crate) fn resent_qos2(&mut self, message: &Message, identifiers: &[u32]) {
         let value = Value::of(message);
         self.update(&message.topic, value, |entry| {
             let is_certain = !entry.has_delivery || entry.sent == value;
-            entry.sent = if is_certain { value } else { Value::UNKNOWN };
+            entry.set_sent(identifiers, if is_certain { value } else { Value::UNKNOWN });
             entry.lifetime_ms = lifetime_ms(message);
             entry.has_deletion |= value == Value::NONE;
             entry.unretained_at_ms = 0;
         });
     }
 
-    /// Records that the replica has replaced the value `former`.
-    pub(crate) fn changed(&mut self, topic: &str, former: Value, value: Value) {
+    /// Records that the replica has replaced the value `former`, for one copy of the subscriber.
+    pub(crate) fn changed(
+        &mut self,
+        topic: &str,
+        former: Value,
+        value: Value,
+        identifiers: &[u32],
+    ) {
         self.has_changed = true;
         self.update(topic, former, |entry| {
+            // An entry of an earlier connection has one value for all identifiers.
+            let before = if entry.copies.is_empty() {
+                entry.sent
+            } else {
+                former
+            };
+            entry.add_copy(identifiers, before);
             entry.changed = Some(value);
             entry.has_deletion |= value == Value::NONE;
         });
@@ -205,7 +264,7 @@ impl SentValues {
     pub(crate) fn tick(&mut self, stored: impl Fn(&str) -> Option<Stored>) {
         for (topic, mut entry) in take(&mut self.quiet) {
             match stored(&topic) {
-                Some(stored) if stored.value != entry.sent => {
+                Some(stored) if stored.value != entry.common() => {
                     entry.expected = stored.value;
                     entry.was_refused |= stored.is_refused;
                     self.differing.insert(topic, entry);
@@ -217,12 +276,12 @@ impl SentValues {
                 {
                     self.quiet.insert(topic, entry);
                 }
-                _ => self.bytes -= entry_bytes(&topic),
+                _ => self.bytes -= entry_bytes(&topic, &entry),
             }
         }
         for (topic, entry) in take(&mut self.active) {
-            if entry.changed == Some(entry.sent) {
-                self.bytes -= entry_bytes(&topic);
+            if entry.changed == Some(entry.common()) {
+                self.bytes -= entry_bytes(&topic, &entry);
             } else {
                 self.quiet.insert(topic, entry);
             }
@@ -279,7 +338,7 @@ impl SentValues {
     /// Removes a topic that needs a correction.
     pub(crate) fn pop_due(&mut self) -> Option<(Box<str>, Entry)> {
         let (topic, entry) = self.has_due().then(|| self.confirming.pop_first())??;
-        self.bytes -= entry_bytes(&topic);
+        self.bytes -= entry_bytes(&topic, &entry);
         Some((topic, entry))
     }
 
@@ -292,6 +351,7 @@ impl SentValues {
     pub(crate) fn unacknowledged(&mut self, topic: &str, is_deletion: bool) {
         self.update(topic, Value::UNKNOWN, |entry| {
             entry.sent = Value::UNKNOWN;
+            entry.copies.clear();
             entry.has_deletion |= is_deletion;
         });
     }
@@ -311,10 +371,10 @@ impl SentValues {
         [&self.confirming, &self.differing, &self.quiet, &self.active]
             .into_iter()
             .flatten()
-            .filter(move |(topic, entry)| stored(topic) != Some(entry.sent))
+            .filter(move |(topic, entry)| stored(topic) != Some(entry.common()))
             .map(|(topic, entry)| UnconfirmedValue {
                 topic: topic.clone(),
-                hash: entry.sent.hash,
+                hash: entry.common().hash,
                 message_bytes: entry.sent.bytes,
                 has_deletion: entry.has_deletion,
                 unretained_at_ms: entry.unretained_at_ms,
@@ -329,6 +389,7 @@ impl SentValues {
         };
         self.update(&value.topic, sent, |entry| {
             entry.sent = sent;
+            entry.copies.clear();
             entry.has_deletion |= value.has_deletion;
             entry.unretained_at_ms = value.unretained_at_ms;
         });
@@ -340,11 +401,12 @@ impl SentValues {
             .maps()
             .into_iter()
             .find_map(|map| map.remove_entry(topic));
-        let (topic, mut entry) = known.unwrap_or_else(|| {
-            self.bytes += entry_bytes(topic);
-            (topic.into(), Entry::new(sent))
-        });
+        if let Some((topic, entry)) = &known {
+            self.bytes -= entry_bytes(topic, entry);
+        }
+        let (topic, mut entry) = known.unwrap_or_else(|| (topic.into(), Entry::new(sent)));
         change(&mut entry);
+        self.bytes += entry_bytes(&topic, &entry);
         entry.agreed_index = None;
         self.active.insert(topic, entry);
     }
@@ -370,8 +432,8 @@ fn lifetime_ms(message: &Message) -> (u64, u64) {
     (message.received_at_ms, expires_at_ms)
 }
 
-fn entry_bytes(topic: &str) -> usize {
-    ENTRY_BYTES + topic.len()
+fn entry_bytes(topic: &str, entry: &Entry) -> usize {
+    ENTRY_BYTES + topic.len() + (entry.copies.capacity() - 1) * size_of::<(u32, u64)>()
 }
 
 #[cfg(test)]
