@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use crate::actor::context::ServerContext;
 use crate::actor::context::live::LIVE_ARBITER;
 use crate::actor::mailbox::clock;
-use crate::actor::retained::state::sent_values::Value;
+use crate::actor::retained::state::sent_values::{Value, is_retained};
 use crate::cluster::node_id;
 use crate::mqtt::{Message, SubscriptionIds};
 use crate::replica::{ConnectionRef, ShardId, State};
@@ -81,7 +81,7 @@ impl Reports {
     fn note_deletion(&mut self, message: &Message, former: Option<&Message>) {
         let [newer, older] = &mut self.deleted;
         let hash = node_id(&message.topic);
-        if message.payload.is_empty() && message.publisher().is_some() {
+        if message.payload.is_empty() && is_retained(message) {
             if newer.len() >= DELETIONS_MIN {
                 *older = take(newer);
             }
@@ -101,8 +101,8 @@ impl ServerContext {
     pub(crate) fn report_retained(&self, message: &Message, former: Option<&Message>) {
         let reports = &self.retained_changes.reports;
         reports.lock().note_deletion(message, former);
-        // Subscribers are not told of an operator's deletion.
-        if let Some(publisher) = message.publisher() {
+        // Subscribers are not told of an operator's deletion, or of `limits::removal_of_older`.
+        if let Some(publisher) = message.publisher().filter(|_| message.retain) {
             self.report_change(&message.topic, Some(publisher), former, Some(message));
         }
     }
@@ -209,6 +209,7 @@ mod tests {
         let message = |payload: &'static str, received_at_ms| Message {
             topic: "t".into(),
             payload: payload.into(),
+            retain: true,
             origin: Origin::Client("c".into()),
             received_at_ms,
             ..Message::clone(&fixture::message(0))
