@@ -156,6 +156,11 @@ const OF_OPTIONS: &[(&str, &[When], &str)] = &[
     (
         "password_file",
         &[Set],
+        "a user cannot take the session of another user, unless <session-ownership> is turned off",
+    ),
+    (
+        "password_file",
+        &[Set],
         "a reload disconnects a client whose hash changed, also if its password is the same; Mosquitto keeps it connected",
     ),
     ("persistence", &[POSITIVE], STORED_STATE),
@@ -163,6 +168,11 @@ const OF_OPTIONS: &[(&str, &[When], &str)] = &[
         "persistent_client_expiration",
         &[Set],
         "an MQTT 5 client that asks for a longer session gets this limit in CONNACK",
+    ),
+    (
+        "protocol",
+        &[Is("websockets")],
+        "if clients need no password, web pages of other sites are refused; add them to the listener's <allowed-origins>",
     ),
     (
         "protocol",
