@@ -20,7 +20,7 @@ use crate::sim::faults::{Faults, LowMemory, LowSpace};
 use crate::sim::machine::network::Network;
 use crate::sim::machine::node::{Exit, SimNode, VOTERS_MAX};
 use crate::sim::machine::panics;
-use crate::sim::machine::setup::{Setup, TENANT_LISTENER};
+use crate::sim::machine::setup::Setup;
 use crate::sim::oracle::Oracle;
 use crate::sim::plan::{Feature, Plan, shards_for};
 use crate::sim::trace::Trace;
@@ -535,7 +535,7 @@ impl World {
             }
             let port = u16::try_from(client.index).unwrap_or(0);
             let pipe = match client.profile.tenant {
-                Some(_) => self.nodes[node].accept_on(TENANT_LISTENER, &net, port),
+                Some(tenant) => self.nodes[node].accept_on(tenant, &net, port),
                 None => self.nodes[node].accept(&net, port),
             };
             if let Some(pipe) = pipe {

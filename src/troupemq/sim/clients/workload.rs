@@ -98,6 +98,9 @@ impl Profile {
     }
 }
 
+/// Each has a listener of its name.
+pub const TENANTS: [&str; 2] = ["acme", "Acme"];
+
 pub fn tenant_prefix(tenant: &str) -> String {
     format!("teams/{tenant}/")
 }
@@ -282,7 +285,7 @@ pub fn profiles(plan: &Plan, nodes: usize, rng: &mut StdRng) -> Vec<Profile> {
             all[watcher].filters.push((filter.to_owned(), AtLeastOnce));
         }
         all.push(persistent("backend", &[("teams/+/t/#", ExactlyOnce)]));
-        all.extend(["acme", "Acme"].into_iter().flat_map(tenant));
+        all.extend(TENANTS.into_iter().flat_map(tenant));
     }
     if plan.has(Feature::AbandonedSessions) {
         all.extend(abandoned_sessions());

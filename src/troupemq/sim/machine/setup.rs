@@ -4,12 +4,9 @@ use crate::actor::context::resources::Resources;
 use crate::config::settings::SharedSubscriptionSettings;
 use crate::config::{self, Config, ResourceSettings, Schema, Settings};
 
-use crate::sim::clients::workload::{BY_PUBLISHER, BY_TOPIC, tenant_prefix};
+use crate::sim::clients::workload::{BY_PUBLISHER, BY_TOPIC, TENANTS, tenant_prefix};
 use crate::sim::machine::memory;
 use crate::sim::plan::{Feature, MIB, Plan, QueueLimits};
-
-/// The listener on which the user name chooses a tenant.
-pub const TENANT_LISTENER: &str = "tenants";
 
 pub struct Setup {
     /// The built-in configuration, with the plan's queues and all lifecycle events.
@@ -67,24 +64,27 @@ fn file(plan: &Plan) -> String {
     let window = in_flight_max.map_or_else(String::new, |max| {
         format!("<max-in-flight>{max}</max-in-flight>")
     });
-    let mount_point = if plan.has(Feature::Tenants) {
+    // The other clients have no user name, which a mount point with a placeholder would require.
+    let listeners = TENANTS.map(|tenant| {
+        let mount_point = if plan.has(Feature::Tenants) {
+            format!("<mount-point>{}</mount-point>", tenant_prefix(tenant))
+        } else {
+            String::new()
+        };
         format!(
-            "<mount-point>{}</mount-point>",
-            tenant_prefix("${{username}}")
+            "<tcp-listener><name>{tenant}</name><port>0</port><bind-address>127.0.0.1</bind-address>{mount_point}</tcp-listener>"
         )
+    });
+    let listeners = listeners.concat();
+    // A run lasts until its shared subscriptions have ended, and a fixed plan has short faults.
+    let member_wait_s = if plan.has(Feature::EndingQueues) && !plan.is_drawn() {
+        15
     } else {
-        String::new()
+        60
     };
     format!(
         "<hivemq>
-           <listeners>
-             <tcp-listener>
-               <name>{TENANT_LISTENER}</name>
-               <port>1883</port>
-               <bind-address>127.0.0.1</bind-address>
-               {mount_point}
-             </tcp-listener>
-           </listeners>
+           <listeners>{listeners}</listeners>
            <mqtt>
              <queued-messages>
                <max-queue-size>{messages_max}</max-queue-size>
@@ -94,7 +94,7 @@ fn file(plan: &Plan) -> String {
              </queued-messages>
              <shared-subscriptions>
                <!-- A drawn grace period can be shorter than the time that a member is away. -->
-               <member-wait>60</member-wait>
+               <member-wait>{member_wait_s}</member-wait>
                <group><name>{BY_PUBLISHER}</name><strategy>hash_clientid</strategy></group>
                <group><name>{BY_TOPIC}</name><strategy>hash_topic</strategy></group>
              </shared-subscriptions>
