@@ -290,15 +290,22 @@ fn many_equal_elements_are_checked_in_reasonable_time() {
         "<hivemq><listeners>{listeners}</listeners></hivemq>"
     ))
     .unwrap_err();
-    assert_eq!(errors.errors.len(), 6000);
-    assert_eq!(errors.warnings.len(), 5999);
+    // The messages that are shown, and those that the last one counts.
+    let total = |found: &[Diagnostic]| {
+        let (rest, shown) = found.split_last().unwrap();
+        let (count, _) = rest.message.split_once(" more ").unwrap();
+        (shown.len(), count.parse::<usize>().unwrap())
+    };
+    assert_eq!(total(&errors.errors), (100, 5900));
+    assert_eq!(total(&errors.warnings), (100, 5899));
     let errors = read(format!(
         "<hivemq>{}{}</hivemq>",
         "<mqtt/>".repeat(9000),
         "<x/>".repeat(9000)
     ))
     .unwrap_err();
-    assert_eq!((errors.errors.len(), errors.warnings.len()), (9000, 9001));
+    assert_eq!(total(&errors.errors), (100, 8900));
+    assert_eq!(total(&errors.warnings), (100, 8901));
 }
 
 #[test]

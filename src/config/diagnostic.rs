@@ -1,9 +1,11 @@
 //! Errors, warnings and notes about a configuration, each with its file and line.
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::fmt;
 use std::path::Path;
 
+use crate::limits::DIAGNOSTICS_MAX;
 use crate::redact;
 
 /// The severity of a [`Diagnostic`].
@@ -88,7 +90,26 @@ impl fmt::Display for ConfigErrors {
 
 impl std::error::Error for ConfigErrors {}
 
-/// Collects the diagnostics for one file.
+/// What a diagnostic leads to.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Severity {
+    /// An error prevents a start, and the other levels do not.
+    Of(Level),
+    /// Fails `troupemq config check`, but neither a start nor a reload.
+    NonFatalError,
+}
+
+impl Severity {
+    fn level(self) -> Level {
+        match self {
+            Self::Of(level) => level,
+            Self::NonFatalError => Level::Error,
+        }
+    }
+}
+
+/// Collects the diagnostics for one file. It keeps [`DIAGNOSTICS_MAX`] of each severity, and counts
+/// the rest.
 pub(super) struct Report {
     file: String,
     /// Secret element names in addition to [`redact::SECRETS`].
@@ -96,6 +117,8 @@ pub(super) struct Report {
     found: RefCell<Vec<Diagnostic>>,
     /// Returned with the warnings, whatever their level.
     non_fatal: RefCell<Vec<Diagnostic>>,
+    /// Includes the diagnostics that were left out, but none about other files.
+    counts: RefCell<BTreeMap<Severity, usize>>,
 }
 
 impl Report {
@@ -105,6 +128,7 @@ impl Report {
             secrets: Vec::new(),
             found: RefCell::default(),
             non_fatal: RefCell::default(),
+            counts: RefCell::default(),
         }
     }
 
@@ -118,28 +142,38 @@ impl Report {
     }
 
     pub(super) fn add(&self, level: Level, line: u32, path: &str, message: impl Into<String>) {
-        let file = self.file.clone();
-        let path = path.to_owned();
-        let message = one_line(&message.into());
-        self.found.borrow_mut().push(Diagnostic {
-            level,
-            file,
-            line,
-            path,
-            message,
-        });
+        self.add_with(Severity::Of(level), line, path, || message.into());
+    }
+
+    /// Calls `message` only if the diagnostic is kept.
+    pub(super) fn add_with(
+        &self,
+        severity: Severity,
+        line: u32,
+        path: &str,
+        message: impl FnOnce() -> String,
+    ) {
+        let count = *self
+            .counts
+            .borrow_mut()
+            .entry(severity)
+            .and_modify(|count| *count += 1)
+            .or_insert(1);
+        if count > DIAGNOSTICS_MAX {
+            return;
+        }
+        let diagnostic = Diagnostic {
+            path: path.to_owned(),
+            ..Diagnostic::new(severity.level(), self.file.clone(), line, &message())
+        };
+        match severity {
+            Severity::Of(_) => self.adopt(diagnostic),
+            Severity::NonFatalError => self.adopt_non_fatal(diagnostic),
+        }
     }
 
     pub(super) fn error(&self, line: u32, path: &str, message: impl Into<String>) {
         self.add(Level::Error, line, path, message);
-    }
-
-    /// Adds an error that fails `troupemq config check`, but neither a start nor a reload.
-    pub(super) fn non_fatal_error(&self, line: u32, path: &str, message: &str) {
-        self.adopt_non_fatal(Diagnostic {
-            path: path.to_owned(),
-            ..Diagnostic::new(Level::Error, self.file.clone(), line, message)
-        });
     }
 
     /// Adds a diagnostic that does not prevent a start, whatever its level.
@@ -165,11 +199,11 @@ impl Report {
 
     /// Returns the number of errors so far.
     pub(super) fn errors(&self) -> usize {
-        self.found
-            .borrow()
-            .iter()
-            .filter(|found| found.level == Level::Error)
-            .count()
+        let counts = self.counts.borrow();
+        let own = counts.get(&Severity::Of(Level::Error)).unwrap_or(&0);
+        let found = self.found.borrow();
+        let kept = found.iter().filter(|found| found.level == Level::Error);
+        kept.count() + own.saturating_sub(DIAGNOSTICS_MAX)
     }
 
     /// Returns the file's directory, which is the base for relative paths.
@@ -187,6 +221,21 @@ impl Report {
         others.extend(self.non_fatal.into_inner());
         for list in [&mut errors, &mut others] {
             list.sort_by_cached_key(|d| (d.file != self.file, d.file.clone(), d.line));
+        }
+        for (severity, count) in self.counts.into_inner() {
+            if count <= DIAGNOSTICS_MAX {
+                continue;
+            }
+            let level = severity.level();
+            let message = format!(
+                "{} more of this level are not shown; correct the first {DIAGNOSTICS_MAX}, and check again",
+                count - DIAGNOSTICS_MAX
+            );
+            let rest = Diagnostic::new(level, self.file.clone(), 0, &message);
+            match severity {
+                Severity::Of(Level::Error) => errors.push(rest),
+                _ => others.push(rest),
+            }
         }
         (errors, others)
     }

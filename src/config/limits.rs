@@ -5,6 +5,8 @@ pub(super) const FILE_SIZE_MAX: usize = 1024 * 1024;
 /// Nesting depth of elements. HiveMQ's deepest element is at depth 8.
 pub(super) const DEPTH_MAX: usize = 32;
 pub(super) const ELEMENTS_MAX: usize = 20_000;
+/// Errors, warnings or notes that are shown for one file.
+pub(super) const DIAGNOSTICS_MAX: usize = 100;
 
 /// Bytes and elements in a credentials file: enough for about 100,000 users.
 pub(super) const CREDENTIALS_SIZE_MAX: usize = 64 * 1024 * 1024;

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::str::FromStr;
 
 use super::{Rule, Schema, path, value};
-use crate::diagnostic::{Level, Report, quote};
+use crate::diagnostic::{Level, Report, Severity, quote};
 use crate::home::Home;
 use crate::limits::{FILE_PATH_LEN_MAX, NAME_LEN_MAX};
 use crate::redact;
@@ -230,8 +230,9 @@ impl<'a> View<'a> {
     /// for a mistake with which a released version starts.
     #[doc(hidden)]
     pub fn non_fatal_error(&self, message: &str) {
+        let message = || message.to_owned();
         self.report()
-            .non_fatal_error(self.line, &self.path, message);
+            .add_with(Severity::NonFatalError, self.line, &self.path, message);
     }
 
     /// Reports a warning at this element.
