@@ -112,11 +112,6 @@ fn tls_that_would_have_no_effect_is_an_error() {
             "tls-tcp-listener/tls/client-authentication-mode>",
         ),
         (
-            tls_listener(8883, "<client-auth-mode>REQUIRED</client-auth-mode>"),
-            "",
-            "/tls/client-authentication-mode>",
-        ),
-        (
             listener("tcp-listener", 1883, "")
                 + &format!("<ssl-listener><tls>{store}</tls></ssl-listener>"),
             "",
@@ -135,25 +130,25 @@ fn tls_that_would_have_no_effect_is_an_error() {
             &["conf/config.xml:", "has no effect in this place", advice],
         );
     }
+}
+
+#[test]
+fn an_unknown_element_is_an_error_in_each_section_that_controls_access() {
+    let site = Site::new();
     for more in [
         "<security><authentication><ldap/></authentication></security>",
         "<mosquitto-access><policy><acl_file/></policy></mosquitto-access>",
+        "<rest-api><allowed-host/></rest-api>",
+        "<sse><bind-adress/></sse>",
+        "<kubemq><gprc/></kubemq>",
+        "<cluster><transport><quic/></transport></cluster>",
+        "<postgresql><enabled>false</enabled><sinks/></postgresql>",
     ] {
         site.configure(&listener("tcp-listener", 1883, ""), more);
-        assert_says(
-            &site.check(),
-            2,
-            &[
-                "conf/config.xml:5:",
-                "any protection that it asks for would be missing",
-            ],
-        );
+        assert_says(&site.check(), 2, &["conf/config.xml:5:", ": unknown element; "]);
     }
-    site.configure(
-        &listener("tcp-listener", 1883, "<tls><enabled>false</enabled></tls>"),
-        "",
-    );
-    assert_says(&site.check(), 0, &["unknown element"]);
+    site.configure(&tls_listener(8883, "<client-auth-mode>REQUIRED</client-auth-mode>"), "");
+    assert_says(&site.check(), 2, &[": unknown element; ", "<client-authentication-mode>"]);
 }
 
 #[test]

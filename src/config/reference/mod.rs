@@ -61,8 +61,8 @@ when they change.
 
 * **Elements** may appear in any order, once each unless marked *repeatable*. Names follow HiveMQ 4, so most HiveMQ files load unchanged;
   [migrating.md](migrating.md#configurations-that-are-refused) lists those that are refused. An unknown
-  element is ignored with a warning. A known element in the wrong place is an error if only one place allows it, because its setting would be lost.
-  So is any misplaced element of TLS or authentication.
+  element is an error in `security`, `listeners`, `rest-api`, `mosquitto-access`, `sse`, `kubemq`, `cluster/transport` and `postgresql`.
+  So is a misplaced element for TLS, logins or tenants. Any other unknown or misplaced element is ignored with a warning.
 * **Encoding.** A file may be UTF-8 or UTF-16, with or without a byte order mark, or in the encoding that its XML declaration names.
 * **Values.** Write integers without separators. An out-of-range number is an error, unless the table gives a replacement, which is used with a
   warning. Booleans may also be `1` and `0`. Keywords are case-insensitive. An empty element is an error where a value is expected.

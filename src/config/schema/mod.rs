@@ -7,6 +7,7 @@ pub(crate) mod path;
 pub(crate) mod rule;
 mod section;
 pub(crate) mod shape;
+mod unknown;
 pub(crate) mod value;
 mod view;
 
@@ -211,6 +212,14 @@ impl Schema {
         self.rules
             .iter()
             .filter(move |rule| path::parent(&rule.path) == parent)
+    }
+
+    /// Lists the elements allowed directly inside `parent`, for a message.
+    fn allowed_children(&self, parent: &str) -> String {
+        self.children_of(parent)
+            .map(|rule| format!("<{}>", path::name(&rule.path)))
+            .collect::<Vec<_>>()
+            .join(" ")
     }
 
     /// Whether a sibling of this element holds a secret, which a user may put here by mistake.

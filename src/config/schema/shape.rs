@@ -7,28 +7,10 @@ use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 
 use super::rule::{Kind, Rule};
-use super::{Schema, View, path, value};
-use crate::diagnostic::{Level, Report, quote};
+use super::{Schema, View, path, unknown, value};
+use crate::diagnostic::{Level, Report, Severity, quote};
 use crate::redact;
 use crate::xml::{self, Element};
-
-/// Elements that protect a connection, in addition to key stores and trust stores. Ignoring one
-/// would leave it less protected than the file says.
-const PROTECTIVE: &[&str] = &[
-    "tls",
-    "ssl",
-    "client-authentication-mode",
-    "cipher-suites",
-    "cipher-suite",
-    "protocols",
-    "hostname-verification",
-    "authentication",
-    "authorize",
-    "mount-point",
-    "users-without-prefix",
-];
-/// The path of an unknown element is truncated to this many characters.
-const UNKNOWN_PATH_LEN_MAX: usize = 120;
 
 /// Returns `false` if the root element is wrong, in which case nothing else is checked.
 pub(crate) fn check(document: &Element, root: &View<'_>) -> bool {
@@ -68,19 +50,17 @@ fn group<'a>(
     report: &Report,
 ) -> Vec<(&'a Element, &'a Rule)> {
     if !element.text.is_empty() {
-        let advice = advice_on_text(element, path, schema);
-        let allowed = allowed_children(schema, path);
-        report.error(
-            element.line,
-            path,
-            format!("found text between its elements; allowed: {allowed}; {advice}"),
-        );
+        report.add_with(Severity::Of(Level::Error), element.line, path, || {
+            let advice = advice_on_text(element, path, schema);
+            let allowed = schema.allowed_children(path);
+            format!("found text between its elements; allowed: {allowed}; {advice}")
+        });
     }
     let mut known = Vec::new();
     let mut first_lines = HashMap::new();
     for child in &element.children {
         let Some(rule) = schema.find(&path::join(path, &child.name)) else {
-            unknown(child, path, !is_disabled(element), schema, report);
+            unknown::report(child, path, schema, report);
             continue;
         };
         known.push((child, rule));
@@ -118,175 +98,6 @@ fn advice_on_text(element: &Element, path: &str, schema: &Schema) -> String {
         }
         _ => "move the text into one of them, or remove it".to_owned(),
     }
-}
-
-/// An element that belongs in exactly one other built-in place is an error, because its setting
-/// would be lost. Any other does not prevent a start: a newer HiveMQ may define it, and adding a
-/// custom section must not invalidate a file that loaded before.
-fn unknown(
-    element: &Element,
-    parent: &str,
-    parent_enabled: bool,
-    schema: &Schema,
-    report: &Report,
-) {
-    let path: String = path::join(parent, &element.shown_name())
-        .chars()
-        .take(UNKNOWN_PATH_LEN_MAX)
-        .collect();
-    // `<oidc>` shares names with `<jwt>` and with custom sections, and must not change how those
-    // are treated.
-    let builtin = schema
-        .builtin_rules()
-        .iter()
-        .filter(|rule| !rule.path.starts_with("rest-api/auth/oidc/"));
-    if let Some(home) = only_parent(schema, builtin, &element.name) {
-        return report.error(
-            element.line,
-            &path,
-            format!("misplaced element; move it into <{home}>"),
-        );
-    }
-    if let Some(advice) = lost_protection(element, parent, schema).filter(|_| parent_enabled) {
-        return report.error(element.line, &path, advice);
-    }
-    let advice = match only_parent(schema, schema.rules(), &element.name) {
-        Some(home) => format!("remove it or move it into <{home}>"),
-        None => format!(
-            "allowed: {}; remove it or check its name",
-            allowed_children(schema, parent)
-        ),
-    };
-    let message = format!("unknown element, ignored; {advice}");
-    if parent.split('/').any(|name| name == "postgresql") && parent_enabled {
-        return report.error(element.line, &path, format!("unknown element; {advice}"));
-    }
-    // A mistyped key of the MongoDB sink can turn deduplication off.
-    if parent.split('/').next() == Some("mongodb") {
-        return report.non_fatal_error(element.line, &path, &message);
-    }
-    report.add(Level::Warning, element.line, &path, message);
-}
-
-/// Returns the error for an unknown element that configures TLS or access, also if it is
-/// misspelled or wraps such an element.
-fn lost_protection(element: &Element, parent: &str, schema: &Schema) -> Option<String> {
-    let is_strict = ["mosquitto-access", "security/authentication/http/authorize"]
-        .iter()
-        .any(|base| parent.starts_with(base));
-    if (parent == "security/authentication" || is_strict) && !is_disabled(element) {
-        let allowed = allowed_children(schema, parent);
-        return Some(format!(
-            "unknown element, so any protection that it asks for would be missing; allowed: {allowed}; remove it or check its name"
-        ));
-    }
-    let name = protective(element)?;
-    // Nothing is served or sent in a part of the file that has no effect.
-    let ignored = |rule: &Rule| {
-        rule.notice
-            .is_some_and(|notice| notice.level == Level::Info)
-    };
-    if schema.find(parent).is_some_and(ignored) {
-        return None;
-    }
-    let is_of_tls = !matches!(
-        name,
-        "authentication" | "authorize" | "mount-point" | "users-without-prefix"
-    );
-    let secure = format!("tls-{}", path::name(parent));
-    let advice = if schema
-        .find(&path::join(path::parent(parent), &secure))
-        .is_some()
-        && is_of_tls
-    {
-        format!(
-            "this listener would serve plain text; rename it to <{secure}> and put its TLS settings into <tls>"
-        )
-    } else {
-        let places = schema
-            .rules()
-            .iter()
-            .filter(|rule| path::name(&rule.path) == name);
-        let nearest = places.max_by_key(|rule| {
-            rule.path
-                .bytes()
-                .zip(parent.bytes())
-                .take_while(|(a, b)| a == b)
-                .count()
-        });
-        let place = nearest
-            .map(|rule| format!("write it as <{}>, or ", rule.path))
-            .unwrap_or_default();
-        format!(
-            "{place}remove it; allowed here: {}",
-            allowed_children(schema, parent)
-        )
-    };
-    Some(format!(
-        "<{name}> has no effect in this place, so the protection that it asks for would be missing; {advice}"
-    ))
-}
-
-/// Returns the protective element that an element or one of its descendants stands for. An
-/// element with `<enabled>false</enabled>` asks for nothing.
-fn protective(element: &Element) -> Option<&'static str> {
-    if is_disabled(element) {
-        return None;
-    }
-    let letters = |name: &str| {
-        name.chars()
-            .filter(char::is_ascii_alphabetic)
-            .collect::<String>()
-            .to_ascii_lowercase()
-    };
-    let own = letters(&element.name);
-    let misspelled_mode = ["clientauth", "clientcert", "requirecert"]
-        .iter()
-        .any(|part| own.contains(part))
-        .then_some("client-authentication-mode");
-    let store = ["keystore", "truststore"]
-        .into_iter()
-        .find(|store| own.contains(store));
-    let found = PROTECTIVE
-        .iter()
-        .copied()
-        .find(|name| letters(name) == own)
-        .or(store)
-        .or(misspelled_mode);
-    let found = found.or(own.starts_with("crl").then_some("crl"));
-    let found = found.or(matches!(own.as_str(), "authorise" | "authz").then_some("authorize"));
-    found.or_else(|| element.children.iter().find_map(protective))
-}
-
-fn is_disabled(element: &Element) -> bool {
-    element
-        .child("enabled")
-        .is_some_and(|enabled| value::flag(&enabled.text) == Some(false))
-}
-
-/// Returns the parent of the element `name`, if exactly one rule has that name.
-fn only_parent<'a>(
-    schema: &Schema,
-    rules: impl IntoIterator<Item = &'a Rule>,
-    name: &str,
-) -> Option<&'a str> {
-    let mut parents = rules
-        .into_iter()
-        .filter(|rule| path::name(&rule.path) == name)
-        .map(|rule| path::parent(&rule.path));
-    match (parents.next()?, parents.next()) {
-        ("", None) => Some(schema.root()),
-        (parent, None) => Some(parent),
-        (_, Some(_)) => None,
-    }
-}
-
-fn allowed_children(schema: &Schema, path: &str) -> String {
-    schema
-        .children_of(path)
-        .map(|rule| format!("<{}>", path::name(&rule.path)))
-        .collect::<Vec<_>>()
-        .join(" ")
 }
 
 fn attributes(element: &Element, path: &str, report: &Report) {
@@ -356,7 +167,7 @@ fn leaf(element: &Element, rule: &Rule, schema: &Schema, report: &Report) {
 fn notice(element: &Element, rule: &Rule, root: &View<'_>) {
     let Some(notice) = rule.notice else { return };
     let value = match (&rule.kind, element.child("enabled")) {
-        (Kind::Group, Some(enabled)) => &enabled.text,
+        (Kind::Group | Kind::Any, Some(enabled)) => &enabled.text,
         _ => &element.text,
     };
     if notice.when.is_none_or(|flag| root.flag(flag)) && notice.unless != Some(value.as_str()) {

@@ -188,14 +188,6 @@ pub(super) fn read(root: &View<'_>) -> Vec<ListenerSettings> {
         return vec![default_listener(&root.at("listeners"))];
     }
     let views = elements(root);
-    // A misspelled listener must not open the default port.
-    if views.is_empty() {
-        root.at("listeners")
-            .error(
-                "no listener is configured; add <listeners><tcp-listener><port>1883</port><bind-address>127.0.0.1</bind-address>\
-                 </tcp-listener></listeners>",
-            );
-    }
     let mut names = Names::default();
     views
         .iter()

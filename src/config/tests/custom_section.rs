@@ -163,11 +163,11 @@ fn diagnostics_name_the_line_and_the_element() {
         ),
         (
             "<sse><prot/></sse>",
-            "warning: c.xml:3: <sse/prot>: unknown element, ignored; allowed: <port> <bind-address>",
+            "error: c.xml:3: <sse/prot>: unknown element; allowed: <port> <bind-address>",
         ),
         (
             "<sse><topic>a</topic></sse>",
-            "warning: c.xml:3: <sse/topic>: unknown element, ignored; remove it or move it into <sse/stream>",
+            "error: c.xml:3: <sse/topic>: unknown element; remove it or move it into <sse/stream>",
         ),
         (
             "<sse/>\n<sse/>",

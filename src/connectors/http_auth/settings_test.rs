@@ -135,7 +135,7 @@ fn mistakes_are_errors_that_repeat_no_value() {
         (authorize("<cache_ttl>0</cache_ttl>"), "unknown element"),
         (
             authorize("").replace("authorize", "authorise"),
-            "<authorize> has no effect in this place",
+            "authorise>: unknown element",
         ),
         (
             authorize("").replace(".1/", ".1/${{topic}}"),

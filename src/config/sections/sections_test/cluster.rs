@@ -195,7 +195,8 @@ fn a_cluster_takes_one_known_transport_and_one_known_discovery() {
         both.contains("<cluster/transport>: found both <tcp> and <udp>"),
         "{both}"
     );
-    let neither = error(&file("<cluster><transport><sctp/></transport></cluster>"));
+    let neither = check_text(&file("<cluster><transport><sctp/></transport></cluster>"));
+    let neither = neither.errors.last().unwrap().to_string();
     assert!(
         neither.contains("<cluster/transport>: found no known transport"),
         "{neither}"

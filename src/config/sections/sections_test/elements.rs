@@ -81,15 +81,6 @@ fn every_number_accepts_its_bounds_and_replaces_or_refuses_values_out_of_range()
 }
 
 #[test]
-fn names_that_oidc_also_has_do_not_change_which_elements_are_misplaced() {
-    assert!(
-        error(&file(&nest("security/audience", "a")))
-            .contains("move it into <security/authentication/jwt>")
-    );
-    assert_eq!(check_text(&file(&nest("mqtt/header", "a"))).errors, []);
-}
-
-#[test]
 fn defaults_are_those_of_the_tables() {
     let s = settings("");
     let mqtt = &s.mqtt;

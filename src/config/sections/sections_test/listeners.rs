@@ -44,7 +44,7 @@ fn listeners_that_cannot_be_are_refused() {
         ),
         (
             "<tcp-listner/>".to_owned(),
-            "c.xml:2: <listeners>: no listener is configured; add",
+            "c.xml:3: <listeners/tcp-listner>: unknown element; allowed: <tcp-listener>",
         ),
         (
             format!(

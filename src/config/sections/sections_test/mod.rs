@@ -17,6 +17,7 @@ mod protocol;
 mod reports;
 mod tls;
 mod topic_access;
+mod unknown;
 
 const GRACE_PERIOD: &str =
     "<mqtt><queued-messages><grace-period>300</grace-period></queued-messages></mqtt>";

@@ -68,16 +68,29 @@ fn elements_that_are_unknown_misplaced_or_doubled_are_distinguished() {
             .settings
             .is_some()
     );
-    let misplaced = error(&file("<mqtt><max-queue-size>5</max-queue-size></mqtt>"));
-    assert_eq!(
-        misplaced,
-        "c.xml:3: <mqtt/max-queue-size>: misplaced element; move it into <mqtt/queued-messages>"
-    );
-    let misplaced = error(&file("<cluster><mqtt-addons/></cluster>"));
-    assert_eq!(
-        misplaced,
-        "c.xml:3: <cluster/mqtt-addons>: misplaced element; move it into <hivemq>"
-    );
+    for (xml, expected) in [
+        (
+            "<mqtt><max-queue-size>5</max-queue-size></mqtt>",
+            "<mqtt/max-queue-size>: unknown element, ignored; remove it or move it into <mqtt/queued-messages>",
+        ),
+        (
+            "<cluster><mqtt-addons/></cluster>",
+            "<cluster/mqtt-addons>: unknown element, ignored; remove it or move it into <hivemq>",
+        ),
+        // These two are from HiveMQ 3.
+        (
+            "<mqtt><max-client-id-length>200</max-client-id-length></mqtt>",
+            "<mqtt/max-client-id-length>: unknown element, ignored; remove it or move it into <restrictions>",
+        ),
+        (
+            "<persistence><retained-messages><mode>file</mode></retained-messages></persistence>",
+            "<persistence/retained-messages>: unknown element, ignored; allowed: <mode>; remove it or check its name",
+        ),
+    ] {
+        let misplaced = check_text(&file(xml));
+        assert_eq!(misplaced.errors, []);
+        assert_eq!(misplaced.warnings[0].to_string(), format!("c.xml:3: {expected}"));
+    }
     let doubled = error(&file("<mqtt/>\n<mqtt/>"));
     assert_eq!(
         doubled,
@@ -220,4 +233,21 @@ fn a_setting_without_effect_is_reported() {
             .len(),
         0
     );
+}
+
+#[test]
+fn only_the_first_hundred_messages_of_each_level_are_shown() {
+    let many: String = (0..19_000).map(|n| format!("<e{n}/>")).collect::<Vec<_>>().concat();
+    let rest = "c.xml: 18900 more of this level are not shown; correct the first 100, and check again";
+    let warned = check_text(&file(&many));
+    assert!(warned.settings.is_some());
+    let refused = check_text(&file(&nest("security", &many)));
+    let doubled = check_text(&file(&"<mqtt/>".repeat(19_001)));
+    for found in [warned.warnings, refused.errors, doubled.errors] {
+        assert_eq!(found.len(), 101);
+        assert_eq!(found[100].to_string(), rest);
+    }
+    // Warnings do not use up the errors' share.
+    let late = error(&file(&(many + &nest("persistence/mode", "tape"))));
+    assert!(late.contains("<persistence/mode>"), "{late}");
 }

@@ -72,7 +72,7 @@ fn a_mount_point_that_would_not_separate_tenants_is_an_error() {
         ),
         (
             listener(1, "<mountpoint>a/</mountpoint>"),
-            "write it as <listeners/tcp-listener/mount-point>",
+            " <mount-point> ",
         ),
         (listener(1, "") + mount_point, "has no effect in this place"),
         (

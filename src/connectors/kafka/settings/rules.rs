@@ -137,6 +137,12 @@ fn to_kafka(mapping: &str) -> Vec<Rule> {
         .default(1_048_576)
         .unit("bytes")
         .hivemq(),
+        Rule::any(&at("kafka-record-headers"), "No effect.")
+            .notice(Level::Warning, "has no effect; <record-metadata> adds headers")
+            .hivemq(),
+        Rule::any(&at("kafka-partition-strategy"), "No effect.")
+            .notice(Level::Warning, "has no effect; <record-key> selects the partition")
+            .hivemq(),
         Rule::number(
             &at("max-queue-size"),
             1..=i64::from(u32::MAX),
