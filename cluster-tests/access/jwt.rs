@@ -241,7 +241,7 @@ async fn a_refused_client_gets_the_reason_only_if_it_is_safe_to_disclose() {
         (
             signed(json!({"iss": "them"})),
             denied,
-            "Authentication failed because the token is of another issuer",
+            "Authentication failed because the token is of another issuer; see <issuer>",
         ),
         (
             signed(json!({"permissions": [{"topic": ""}]})),

@@ -111,9 +111,11 @@ pub fn verify(
             (claims::AUDIENCE, "aud", &settings.audiences),
         ];
         let failed = compared.into_iter().find(|(check, ..)| *check == refusal);
+        // The setting that a reason names is one of `<jwt>`.
+        let reason = refusal.reason.split("; see ").next().unwrap_or_default();
         Invalid {
             mismatch: failed.map(|(_, name, expected)| mismatch(claims.get(name), expected)),
-            ..invalid(refusal.reason)
+            ..invalid(reason)
         }
     })?;
     Ok(Verified {

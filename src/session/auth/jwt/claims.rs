@@ -29,13 +29,13 @@ pub(super) const NO_EXPIRY: Refusal =
 pub(super) const DATES: Refusal =
     refusal("Authentication failed because a date in the token is no number");
 pub(super) const ISSUER: Refusal =
-    refusal("Authentication failed because the token is of another issuer");
+    refusal("Authentication failed because the token is of another issuer; see <issuer>");
 pub(super) const AUDIENCE: Refusal =
-    refusal("Authentication failed because the token is for another audience");
+    refusal("Authentication failed because the token is for another audience; see <audience>");
 pub(super) const CLIENT: Refusal =
-    refusal("Authentication failed because the token is for another client");
+    refusal("Authentication failed because the token is for another client; see <verify-claim>");
 pub(super) const USER_NAME: Refusal =
-    refusal("Authentication failed because the user name in the token is not valid");
+    refusal("Authentication failed because the user name in the token is not valid; see <user-name-claim>");
 
 /// The result of valid claims.
 #[derive(Debug, PartialEq, Eq)]

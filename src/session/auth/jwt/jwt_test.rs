@@ -327,6 +327,7 @@ fn a_non_token_is_passed_to_the_next_authenticator_or_refused() {
     );
     let good = hour(json!({"sub": "ann"}));
     let long = format!("{good}{}", "A".repeat(token::TOKEN_LEN_MAX));
+    assert_eq!(outcome(&secret(), &long), Err(TOO_LONG));
     let header = part(&json!({"alg": "HS256"}));
     let no_tokens = [
         "",
@@ -339,7 +340,7 @@ fn a_non_token_is_passed_to_the_next_authenticator_or_refused() {
         &format!("{good}."),
         &format!("{good}="),
         &format!(" {good}"),
-        &long,
+        &long[1..],
         &format!("{header}.!.x"),
         &format!("{header}..{header}"),
         &format!("{}.e30.AA", part(&json!([]))),
@@ -756,7 +757,13 @@ fn permissions_come_from_the_token_or_from_its_roles() {
             W::All,
             None,
             json!({"permissions": "#"}),
-            refuse("the permissions in the token are not an array of objects"),
+            Err(PERMISSIONS),
+        ),
+        (
+            W::Nothing,
+            Some(files()),
+            json!({"roles": ["reader"], "permissions": ["read:devices"]}),
+            Err(PERMISSIONS),
         ),
         (
             W::All,

@@ -20,7 +20,8 @@ use serde_json::{Map, Value};
 
 use super::{Answer, Authenticator, FileRbac, Principal, Refusal, Request, Verdict};
 use crate::config::jwt::{JwtSettings, Key, Material, TokenFrom, WithoutPermissions};
-use crate::config::rbac::{Role, claim};
+use crate::config::rbac::Role;
+use crate::config::rbac::claim::{self, ClaimError};
 use crate::mqtt::ReasonCode;
 use token::Token;
 
@@ -37,7 +38,17 @@ const MALFORMED: Refusal = Refusal {
 };
 const ROLES: Refusal = Refusal {
     code: ReasonCode::NotAuthorized,
-    reason: "the roles in the token are no list of names",
+    reason: "the roles in the token are no list of names; <roles-claim> selects their claim",
+};
+/// Issuers use the same claim name for other things, such as a list of scopes.
+const PERMISSIONS: Refusal = Refusal {
+    code: ReasonCode::NotAuthorized,
+    reason: "the permissions in the token are not an array of up to 100 objects with known fields; \
+             <permissions-claim> selects their claim",
+};
+const TOO_LONG: Refusal = Refusal {
+    code: ReasonCode::BadUserNameOrPassword,
+    reason: "Authentication failed because the token is longer than 16 KiB",
 };
 const EMQX_ACL: Refusal = Refusal {
     code: ReasonCode::NotAuthorized,
@@ -270,9 +281,12 @@ impl Jwt {
         }
         let mut roles = Vec::new();
         if let Some(permissions) = permissions {
-            let permissions = claim::permissions(permissions).map_err(|error| Refusal {
-                code: ReasonCode::NotAuthorized,
-                reason: error.reason(),
+            let permissions = claim::permissions(permissions).map_err(|error| match error {
+                ClaimError::Shape | ClaimError::TooMany | ClaimError::Field => PERMISSIONS,
+                ClaimError::Topic | ClaimError::Word => Refusal {
+                    code: ReasonCode::NotAuthorized,
+                    reason: error.reason(),
+                },
             })?;
             roles.push(Arc::new(Role {
                 id: bytestring::ByteString::new(),
@@ -312,6 +326,9 @@ impl Authenticator for Jwt {
             return Answer::Pass;
         }
         let presented = self.presented(request);
+        if presented.as_deref().is_some_and(token::is_too_long) {
+            return Answer::Decided(Verdict::Refuse(TOO_LONG));
+        }
         let Some(token) = presented.as_ref().and_then(Token::parse) else {
             // Without a method, this may be a password for another authenticator.
             return if request.method.is_some() {

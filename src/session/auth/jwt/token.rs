@@ -12,6 +12,11 @@ use crate::config::jwt::{Algorithm, Key, Material};
 /// Maximum length of a token in bytes.
 pub(super) const TOKEN_LEN_MAX: usize = 16 * 1024;
 
+/// Whether a text begins like a token, with `{"` in base64, but exceeds the limit.
+pub(super) fn is_too_long(text: &[u8]) -> bool {
+    text.len() > TOKEN_LEN_MAX && text.starts_with(b"eyJ")
+}
+
 /// A parsed token whose signature is not yet verified.
 pub(super) struct Token {
     header: Map<String, Value>,
