@@ -6,6 +6,7 @@ use super::output::Output;
 use super::source::{Line, Source};
 
 const PLUGIN: &str = "plugins cannot run here; move their rules to password and ACL files, JWT or HTTP authentication";
+const DYNAMIC_SECURITY: &str = "the Dynamic Security plugin cannot run here; import its users as built-in users, as from-mosquitto.md shows";
 const NO_TLS: &str = "it has no effect without certfile and keyfile, so the listener would serve plain text; add them, or remove the line";
 const NO_BRIDGE_TLS: &str = "it has no effect without bridge_cafile, so the bridge would connect in plain text; add that, or remove the line";
 
@@ -172,6 +173,9 @@ pub(super) fn report(source: Source, output: &mut Output) {
         let off = matches!(value, "false" | "0");
         match find(PROTECTIONS, &line) {
             Some(_) if off => {}
+            Some(PLUGIN) if line.value.contains("dynamic_security") => {
+                output.block(&line, DYNAMIC_SECURITY)
+            }
             Some(reason) => output.block(&line, reason),
             None => output.skip(
                 &line,

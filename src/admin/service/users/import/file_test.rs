@@ -284,3 +284,13 @@ fn a_row_is_limited_but_the_empty_lines_before_it_are_not() {
         2
     );
 }
+
+#[test]
+fn the_file_of_dynamic_security_is_answered_with_the_way_to_import_it() {
+    let file = r#"{"clients": [{"username": "ann", "password": "hunter2"}], "roles": []}"#;
+    let problem = read(file).unwrap_err();
+    assert!(
+        problem.contains("NAME:$7$ITERATIONS$SALT$PASSWORD") && !problem.contains("hunter2"),
+        "{problem}"
+    );
+}

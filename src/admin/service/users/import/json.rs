@@ -21,6 +21,13 @@ struct User {
     ignored: BTreeMap<String, IgnoredAny>,
 }
 
+/// The file of Mosquitto's Dynamic Security plugin.
+#[derive(Deserialize)]
+struct DynamicSecurity {
+    #[serde(rename = "clients")]
+    _clients: Vec<IgnoredAny>,
+}
+
 /// A title row of a CSV file may start with a bracket too.
 pub(super) fn is_json(text: &str) -> bool {
     let mut signs = text.chars().filter(|c| !c.is_whitespace());
@@ -46,6 +53,14 @@ pub(super) fn read(
     }
     if !is_unicode {
         problems.add(0, "the text is not UTF-8; save the file as UTF-8");
+        return contents;
+    }
+    if text.trim_start().starts_with('{') && serde_json::from_str::<DynamicSecurity>(text).is_ok() {
+        problems.add(
+            0,
+            "this is Mosquitto's dynamic-security.json; import its passwords as lines of NAME:$7$ITERATIONS$SALT$PASSWORD, which \
+             the command in from-mosquitto.md writes, and create its roles with `troupemq role set`",
+        );
         return contents;
     }
     let users: Vec<User> = serde_json::from_str(text).unwrap_or_else(|error| {
