@@ -131,7 +131,7 @@ impl Reader {
         let id = self.id(view);
         let bootstrap_servers = bootstrap_servers(view).unwrap_or_default();
         let sasl = sasl(&view.at("authentication"));
-        let tls = ClientTls::read(&view.at("tls"));
+        let tls = tls(view);
         if tls
             .as_ref()
             .is_some_and(|tls| tls.cipher_suites.iter().any(is_tls_1_3))
@@ -146,7 +146,6 @@ impl Reader {
             .iter()
             .filter_map(property)
             .collect();
-        check_tls_prefix(view, tls.is_some());
         let stores_hash = stores_hash(tls.as_ref());
         self.clusters.extend(id.map(|id| {
             Arc::new(Cluster {
@@ -291,7 +290,7 @@ fn kafka_topic(view: &View<'_>) -> Option<String> {
 fn bootstrap_servers(cluster: &View<'_>) -> Option<String> {
     let list =
         required(cluster, "bootstrap-servers")?.split(|c: char| c == ',' || c.is_whitespace());
-    // Java clients ignore a listener name such as `SASL_SSL://`.
+    // The client takes no listener name such as `SASL_SSL://`.
     let servers: Vec<&str> = list
         .filter(|item| !item.is_empty())
         .map(|item| item.split_once("://").map_or(item, |(_, rest)| rest))
@@ -313,19 +312,27 @@ fn bootstrap_servers(cluster: &View<'_>) -> Option<String> {
     Some(servers.join(","))
 }
 
-/// A prefix such as `SSL://` does not turn TLS on.
-fn check_tls_prefix(cluster: &View<'_>, has_tls: bool) {
+/// The prefix `SSL://` or `SASL_SSL://` turns TLS on, as an empty `<tls>` does.
+fn tls(cluster: &View<'_>) -> Option<ClientTls> {
+    let element = cluster.at("tls");
+    let written = ClientTls::read(&element);
     let servers = cluster.at("bootstrap-servers");
-    if !has_tls
-        && servers
-            .content()
-            .is_some_and(|text| text.to_ascii_uppercase().contains("SSL://"))
-    {
-        servers.non_fatal_error(
-            "the prefix SSL:// or SASL_SSL:// does not turn TLS on, so messages and passwords are sent in plaintext; add \
-             <tls><enabled>true</enabled></tls>, or remove the prefix",
+    let has_prefix = servers
+        .content()
+        .is_some_and(|text| text.to_ascii_uppercase().contains("SSL://"));
+    if written.is_some() || !has_prefix {
+        return written;
+    }
+    if element.exists() {
+        servers.error(
+            "the prefix SSL:// or SASL_SSL:// turns TLS on, but <tls> is disabled; remove the prefix, or enable <tls>",
+        );
+    } else {
+        servers.info(
+            "the prefix SSL:// or SASL_SSL:// turns TLS on; remove it if these brokers have no TLS",
         );
     }
+    Some(ClientTls::default())
 }
 
 fn sasl(authentication: &View<'_>) -> Option<Sasl> {

@@ -49,7 +49,7 @@ fn clusters() -> Vec<Rule> {
         )
         .if_absent("required")
         .hivemq(),
-        Rule::text(&at("bootstrap-servers"), "The brokers to contact first.")
+        Rule::text(&at("bootstrap-servers"), "The brokers to contact first. The prefix `SSL://` or `SASL_SSL://` turns TLS on.")
             .format("`host:port`, separated by commas")
             .if_absent("required")
             .hivemq(),

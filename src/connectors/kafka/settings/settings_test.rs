@@ -111,25 +111,26 @@ fn variables_are_replaced_and_record_placeholders_are_kept() {
 }
 
 #[test]
-fn a_tls_prefix_without_tls_is_an_error_that_does_not_prevent_a_start() {
-    for (servers, more, is_reported) in [
-        ("SSL://k:1", "", true),
-        (
-            "k:1,sasl_ssl://k:2",
-            "<tls><enabled>false</enabled></tls>",
-            true,
-        ),
-        ("SSL://k:1", "<tls><enabled>true</enabled></tls>", false),
-        ("PLAINTEXT://k:1", "", false),
+fn a_tls_prefix_turns_tls_on() {
+    let cluster = |servers: &str, more: &str| {
+        let inside = format!("<id>c</id><bootstrap-servers>{servers}</bootstrap-servers>{more}");
+        load(&file(&inside, ""))
+    };
+    for (servers, has_tls) in [
+        ("SSL://k:1", true),
+        ("k:1,sasl_ssl://k:2", true),
+        ("SASL_PLAINTEXT://k:1", false),
+        ("k:1", false),
     ] {
-        let cluster = format!("<id>c</id><bootstrap-servers>{servers}</bootstrap-servers>{more}");
-        let (_, warnings) = load(&file(&cluster, "")).unwrap();
-        assert_eq!(
-            warnings.contains("does not turn TLS on"),
-            is_reported,
-            "{cluster}: {warnings}"
-        );
+        let (settings, notes) = cluster(servers, "").unwrap();
+        assert_eq!(settings.clusters[0].tls.is_some(), has_tls, "{servers}");
+        assert_eq!(notes.contains("remove it if"), has_tls, "{notes}");
     }
+    let unverified = "<tls><hostname-verification>false</hostname-verification></tls>";
+    let (settings, _) = cluster("SSL://k:1", unverified).unwrap();
+    assert!(!settings.clusters[0].tls.as_ref().unwrap().hostname_verification);
+    let errors = cluster("SSL://k:1", "<tls><enabled>false</enabled></tls>").unwrap_err();
+    assert!(errors.contains("remove the prefix"), "{errors}");
 }
 
 #[test]
