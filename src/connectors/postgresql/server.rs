@@ -13,7 +13,8 @@ pub(super) use built::{Endpoint, Server, ServerRole, Trust};
 pub(super) struct Server;
 
 pub(super) fn rules() -> impl Iterator<Item = Rule> {
-    let url = "The server, as `postgresql://user:password@host:5432/database?sslmode=verify-full`.";
+    let url = "The server, as `postgresql://user:password@host:5432/database?sslmode=verify-full`. Only a server on loopback, or one \
+               with `<tls>`, needs no `sslmode`.";
     let own = [
         Rule::secret("url", url).if_absent("required"),
         Rule::secret(
@@ -57,12 +58,11 @@ pub(super) fn read(section: &View<'_>) -> Option<Server> {
     if let Some(password) = section.secret("password") {
         server.config.password(password.expose());
     }
-    if server.trust == Trust::Any && !server.is_local() {
-        section
-            .at("url")
-            .warning(
-                "the server's certificate is not checked; add sslmode=verify-full to the URL, or a <tls> element",
-            );
+    if !server.has_ssl_mode && !server.is_local() {
+        section.at("url").error(
+            "names a server on another machine, but no sslmode; add ?sslmode=verify-full to the URL, or ?sslmode=prefer to \
+             accept plain text and any certificate",
+        );
     }
     Some(server)
 }
@@ -113,6 +113,8 @@ mod built {
         pub config: Config,
         pub tls: ClientTls,
         pub trust: Trust,
+        /// Whether the URL or a `<tls>` element chooses the mode.
+        pub has_ssl_mode: bool,
         /// In the order of preference.
         pub roles: &'static [ServerRole],
     }
@@ -199,6 +201,7 @@ mod built {
                 config,
                 tls,
                 roles,
+                has_ssl_mode: mode.is_some() || has_element,
                 trust: if is_verified {
                     Trust::Roots
                 } else {
@@ -324,17 +327,17 @@ mod built {
         }
 
         pub(super) fn is_local(&self) -> bool {
-            let is_local = |endpoint: &Endpoint| match &endpoint.host {
-                Host::Tcp(name) => {
+            let is_local = |endpoint: &Endpoint| match (endpoint.address, &endpoint.host) {
+                (Some(address), _) => address.is_loopback(),
+                (None, Host::Tcp(name)) => {
                     name == "localhost"
                         || name
                             .parse()
                             .is_ok_and(|address: IpAddr| address.is_loopback())
                 }
-                Host::Unix(_) => true,
+                (None, Host::Unix(_)) => true,
             };
-            self.config.get_ssl_mode() == SslMode::Disable
-                || self.endpoints().iter().flatten().all(is_local)
+            self.endpoints().iter().flatten().all(is_local)
         }
     }
 
@@ -420,6 +423,32 @@ mod built {
                     (server.config.get_password(), server.config.get_dbname()),
                     (Some(&b"a?b"[..]), Some("iot"))
                 );
+            }
+        }
+
+        #[test]
+        fn only_a_server_on_loopback_needs_no_ssl_mode() {
+            let schema = troupemq_config::Schema::new().with::<crate::postgresql::PostgresSettings>();
+            for (server, more, is_accepted) in [
+                ("127.0.0.1/iot", "", true),
+                ("localhost,[::1]/iot", "", true),
+                ("%2Frun%2Fpostgresql/iot", "", true),
+                ("db/iot?hostaddr=127.0.0.1", "", true),
+                ("db/iot?sslmode=prefer", "", true),
+                ("db/iot?sslrootcert=system", "", true),
+                ("db/iot", "<tls/>", true),
+                ("db/iot", "", false),
+                ("db/iot", "<tls><enabled>false</enabled></tls>", false),
+                ("localhost,db/iot", "", false),
+                ("localhost/iot?hostaddr=192.0.2.1", "", false),
+            ] {
+                let text = format!(
+                    "<hivemq><security><allow-anonymous><enabled>true</enabled></allow-anonymous></security>\
+                     <postgresql><url>postgresql://u@{server}</url>{more}</postgresql></hivemq>"
+                );
+                let errors = schema.parse(text.as_bytes(), "c.xml", &|_| None).err();
+                let errors = errors.map(|errors| errors.to_string()).unwrap_or_default();
+                assert_eq!(!errors.contains("but no sslmode"), is_accepted, "{server}: {errors}");
             }
         }
 
