@@ -12,7 +12,7 @@ use crate::extension_file::ExtensionState;
 use crate::home::Home;
 use crate::limits::FILE_SIZE_MAX;
 use crate::mosquitto::MosquittoAccess;
-use crate::render::{self, Effective, Summary};
+use crate::render::{self, Effective, Masked, Summary};
 use crate::schema::{Context, CustomSection, Schema, View, shape};
 use crate::sections::topic_access::{self, TopicAccess};
 use crate::sections::{listener_options, listeners};
@@ -41,6 +41,8 @@ pub struct Config {
     custom: Vec<Box<dyn Any + Send + Sync>>,
     /// The `config check` output for the custom sections.
     custom_summary: String,
+    /// The values that `custom_summary` does not show in full.
+    masked: Masked,
     /// In the order of [`Settings::listeners`].
     listener_options: Vec<ListenerOptions>,
     pub(crate) extensions: Vec<ExtensionState>,
@@ -104,6 +106,15 @@ impl Config {
             .fold(text + &self.custom_summary, |text, extension| {
                 text + extension.summary()
             })
+    }
+
+    /// Names the secrets and URLs of custom sections that differ from those of `other`. Comparing
+    /// the outputs of [`Self::render`] would miss them.
+    pub fn changed_secrets<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a str> {
+        let names = self.masked.keys().chain(other.masked.keys());
+        names
+            .filter(|name| self.masked.get(*name) != other.masked.get(*name))
+            .map(String::as_str)
     }
 
     /// Whether any authenticator is on, including those of custom sections.
@@ -302,11 +313,13 @@ impl Schema {
             return Err(ConfigErrors { errors, warnings });
         }
         let loaded = Loaded { settings, warnings };
+        let masked = summary.take_masked();
         let custom_summary = summary.into_text();
         Ok(Config {
             loaded,
             custom,
             custom_summary,
+            masked,
             listener_options,
             extensions,
             home,

@@ -1,12 +1,12 @@
 //! Formats the effective settings for `troupemq config check`, by walking the rules.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{Display, Write};
 
-use crate::ResourceSettings;
 use crate::schema::rule::Kind;
 use crate::schema::{Rule, Schema, Section, View, path};
-use crate::settings::{OnDeniedPublish, Settings};
+use crate::settings::{OnDeniedPublish, Secret, Settings};
+use crate::{ResourceSettings, redact};
 
 /// The width of the name column.
 const NAME_WIDTH: usize = 48;
@@ -114,12 +114,16 @@ pub(crate) fn line(name: &str, value: impl Display) -> String {
     format!("  {name:<NAME_WIDTH$} {value}\n")
 }
 
+/// The values that the output does not show in full, by heading/name.
+pub(crate) type Masked = BTreeMap<String, Vec<Secret>>;
+
 /// The output under construction.
 #[derive(Default)]
 pub(crate) struct Summary {
     text: String,
     /// Each line as (heading/name, value).
     pairs: Vec<(String, String)>,
+    masked: Masked,
     heading: String,
     /// The name and unit of the rule being printed.
     name: String,
@@ -173,6 +177,21 @@ impl Summary {
         self.value(value);
     }
 
+    /// Prints a value from the file, without the secret that it may contain.
+    fn written_value(&mut self, rule: &Rule, value: String) {
+        match rule.kind {
+            Kind::Secret => self.value(MASK),
+            _ if rule.is_url => self.value(redact::url(&value)),
+            _ => return self.value(value),
+        }
+        let name = format!("{}/{}", self.heading, self.name);
+        self.masked.entry(name).or_default().push(Secret::new(value));
+    }
+
+    pub(crate) fn take_masked(&mut self) -> Masked {
+        std::mem::take(&mut self.masked)
+    }
+
     /// Prints the effective value of every element of a custom section.
     pub(crate) fn custom_section(&mut self, group: &View<'_>) {
         self.select(group.path(), "");
@@ -197,8 +216,7 @@ impl Summary {
                     (Kind::Group, _) => self.custom_section(&element),
                     (Kind::Any, _) => {}
                     (Kind::Marker, _) => self.value(element.exists()),
-                    (Kind::Secret, Some(_)) => self.value(MASK),
-                    (_, Some(value)) => self.value(value),
+                    (_, Some(value)) => self.written_value(rule, value),
                     (_, None) => self.value_without_unit(rule.absent.as_deref().unwrap_or("none")),
                 }
             }
@@ -226,8 +244,7 @@ impl Summary {
                     (Kind::Group, _) if element.exists() => self.present_elements(&element),
                     (Kind::Marker, _) if element.exists() => self.value(true),
                     (Kind::Group | Kind::Marker | Kind::Any, _) | (_, None) => {}
-                    (Kind::Secret, Some(_)) => self.value(MASK),
-                    (_, Some(value)) => self.value(value),
+                    (_, Some(value)) => self.written_value(rule, value),
                 }
             }
         }

@@ -76,7 +76,8 @@ async fn the_service_decides_logins_and_permissions() {
     assert_eq!(brief.closed().await, Some(MaximumConnectTime));
     let check = node.config_check().stdout;
     assert!(
-        check.contains(&server.url) && !check.contains("accepted on loopback only"),
+        check.contains(&server.url.replace("/auth", "/***"))
+            && !check.contains("accepted on loopback only"),
         "{check}"
     );
     assert!(!(check + &node.stderr()).contains("s3cret") && !node.stderr().contains("hunter2"));

@@ -3,6 +3,7 @@
 mod jwks;
 mod logins;
 mod overload;
+mod secrets;
 pub mod server;
 
 use troupemq_mqtt::ReasonCode;

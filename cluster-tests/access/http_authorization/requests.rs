@@ -83,7 +83,7 @@ async fn requests_have_the_default_members_and_the_configured_headers_and_fields
     }
     let output = node.config_check().stdout + &node.stderr();
     assert!(
-        output.contains(&backend.topics.url) && !output.contains("s3cret"),
+        output.contains(&backend.topics.url.replace("/auth", "/***")) && !output.contains("s3cret"),
         "{output}"
     );
     assert!(

@@ -156,7 +156,7 @@ fn every_listener_gets_the_mount_point_and_single_sign_on_reaches_its_provider()
         "realm_access.roles",
         "R&D",
         "3210",
-        "https://app.example/acl",
+        "authorize/url",
         "hash_topic",
     ] {
         assert!(

@@ -26,6 +26,8 @@ pub struct Rule {
     pub(crate) format: String,
     pub(crate) unit: &'static str,
     pub(crate) repeated: bool,
+    /// Whether the value is a URL, or a part of one, that may contain a key.
+    pub(crate) is_url: bool,
     /// The names that replace `*` in `path`.
     pub(crate) each: &'static [&'static str],
     pub(crate) in_hivemq: bool,
@@ -178,6 +180,12 @@ impl Rule {
         Self::new(path, Kind::Secret, description)
     }
 
+    /// Marks a URL, or the path of one, that may contain a key. `config check` prints only the
+    /// origin of a URL, and a path without its query.
+    pub fn url(self) -> Self {
+        Self { is_url: true, ..self }
+    }
+
     /// Sets the value used if the element is absent.
     pub fn default(self, value: impl Display) -> Self {
         Self {
@@ -284,6 +292,7 @@ impl Rule {
             format: String::new(),
             unit: "",
             repeated: false,
+            is_url: false,
             each: &["*"],
             in_hivemq: false,
             notice: None,

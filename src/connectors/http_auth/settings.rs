@@ -76,7 +76,8 @@ impl CustomSection for HttpAuthSettings {
         let rules = [
             Rule::flag("enabled", true, "Asks the service, if `<http>` is present."),
             Rule::text("url", "Receives a POST for each login.")
-                .format("an `http` or `https` URL")
+                .url()
+.format("an `http` or `https` URL")
                 .if_absent("required, unless there is `authorize`"),
             Rule::secret(
                 "authorization",
@@ -206,7 +207,8 @@ impl AuthorizeSettings {
             )
             .if_absent("off"),
             Rule::text("authorize/url", "Receives a POST for each topic.")
-                .format("an `http` or `https` URL")
+                .url()
+.format("an `http` or `https` URL")
                 .if_absent("required"),
             Rule::number(
                 "authorize/cache-ttl",
@@ -287,7 +289,8 @@ impl CustomSection for JwksSettings {
     fn section() -> Section {
         let rules = [
             Rule::text("jwks-url", "The issuer's JSON Web Key Set.")
-                .format("an `http` or `https` URL")
+                .url()
+.format("an `http` or `https` URL")
                 .if_absent("none"),
             Rule::number(
                 "jwks-refresh-interval",
@@ -361,7 +364,7 @@ fn read_url(element: &View<'_>, risk: &str) -> Option<Url> {
     };
     if !url.username().is_empty() || url.password().is_some() {
         element.error(
-            "contains a user name or password, which `config check` would print; remove them from the URL",
+            "contains a user name or password; remove them from the URL",
         );
     }
     let is_loopback = match url.host() {

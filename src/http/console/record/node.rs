@@ -70,53 +70,7 @@ impl Recorder {
                 .map(describe)
                 .collect(),
             checks_logins: config.has_authenticator(),
-            settings: self
-                .sources
-                .settings
-                .borrow()
-                .iter()
-                .map(|(name, value)| (name.clone(), masked(name, value)))
-                .collect(),
-        }
-    }
-}
-
-/// The path and the query of a URL may contain a token.
-fn masked(name: &str, value: &str) -> String {
-    if !name.ends_with("url") {
-        return value.to_owned();
-    }
-    url::Url::parse(value).map_or_else(
-        |_| value.to_owned(),
-        |url| format!("{}/***", url.origin().ascii_serialization()),
-    )
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_the_origin_of_a_url_is_shown() {
-        for (name, value, expected) in [
-            (
-                "security/authentication/http/url",
-                "https://auth:8443/mqtt?code=hunter2",
-                "https://auth:8443/***",
-            ),
-            (
-                "security/authentication/jwt/jwks-url",
-                "https://issuer/hunter2",
-                "https://issuer/***",
-            ),
-            (
-                "security/authentication/jwt/issuer",
-                "https://issuer/realm",
-                "https://issuer/realm",
-            ),
-            ("postgresql/url", "***", "***"),
-        ] {
-            assert_eq!(masked(name, value), expected);
+            settings: self.sources.settings.borrow().clone(),
         }
     }
 }

@@ -117,7 +117,7 @@ fn reload(
     }
     reload_keep_alive(&loaded, node, before);
     apply(KEEP_ALIVE);
-    let mut changed = changed_names(&running.render(), &loaded.render());
+    let mut changed = changed_names(running, &loaded);
     // Secrets are masked in the text.
     let before = &running.loaded.settings;
     let now = &loaded.loaded.settings;
@@ -154,7 +154,7 @@ fn oidc_needs_restart(running: &Config, loaded: &Config, in_effect: Option<&Oidc
     let [before, now] =
         [running, loaded].map(|config| &config.loaded.settings.security.authentication.jwt);
     // The URL of the key set is not part of those settings.
-    let has_other_url = changed_names(&running.render(), &loaded.render())
+    let has_other_url = changed_names(running, loaded)
         .iter()
         .any(|name| name.contains("jwks-url"));
     (before != now || has_other_url) && oidc_of(loaded).is_some_and(|oidc| Some(oidc) != in_effect)
@@ -197,16 +197,16 @@ fn values(text: &str, prefix: &str) -> Values {
         .collect()
 }
 
-/// The names of the settings that differ between two outputs of `config check`, and are not
-/// reloaded.
-fn changed_names(before: &str, now: &str) -> Vec<String> {
-    let before = settings(before);
-    let now = settings(now);
+/// The names of the settings that differ, as `config check` prints them, and are not reloaded.
+fn changed_names(running: &Config, loaded: &Config) -> Vec<String> {
+    let texts = [running.render(), loaded.render()];
+    let [before, now] = texts.each_ref().map(|text| settings(text));
     let mut names: Vec<String> = before
         .keys()
         .chain(now.keys())
         .filter(|name| before.get(*name) != now.get(*name))
         .cloned()
+        .chain(running.changed_secrets(loaded).map(str::to_owned))
         .collect();
     names.retain(|name| !RELOADED.iter().any(|prefix| name.starts_with(prefix)));
     names.sort_unstable();
@@ -276,8 +276,26 @@ mod tests {
     }
 
     #[test]
+    fn a_change_in_the_masked_part_of_a_url_is_named() {
+        let config = |tenant: &str| {
+            let xml = format!(
+                "<hivemq><security><authentication><jwt><jwks-url>https://login.example/{tenant}/keys</jwks-url>\
+                 <issuer>i</issuer><audience>mq</audience></jwt></authentication></security></hivemq>"
+            );
+            crate::cli::sections::schema()
+                .parse(xml.as_bytes(), "c.xml", &|_| None)
+                .unwrap()
+        };
+        assert_eq!(changed_names(&config("a"), &config("a")), [""; 0]);
+        assert_eq!(
+            changed_names(&config("a"), &config("b")),
+            ["security/authentication/jwt/jwks-url"]
+        );
+    }
+
+    #[test]
     fn only_changes_that_are_not_reloaded_are_named() {
-        let render = |size: u32, user: &str| {
+        let config = |size: u32, user: &str| {
             let xml = format!(
                 "<hivemq><listeners><tcp-listener><port>1883</port><bind-address>127.0.0.1</bind-address></tcp-listener></listeners>\
                  <mqtt><queued-messages><max-queue-size>{size}</max-queue-size></queued-messages></mqtt><rest-api><enabled>true\
@@ -287,11 +305,10 @@ mod tests {
             crate::cli::sections::schema()
                 .parse(xml.as_bytes(), "c.xml", &|_| None)
                 .unwrap()
-                .render()
         };
-        assert_eq!(changed_names(&render(5, "ann"), &render(5, "bob")), [""; 0]);
+        assert_eq!(changed_names(&config(5, "ann"), &config(5, "bob")), [""; 0]);
         assert_eq!(
-            changed_names(&render(5, "ann"), &render(6, "ann")),
+            changed_names(&config(5, "ann"), &config(6, "ann")),
             ["mqtt/queued-messages/max-queue-size"]
         );
     }
