@@ -278,7 +278,7 @@ pub(super) fn check_bootstrap(cluster: &View<'_>, settings: &ClusterSettings) {
             ),
         (None, Some(expected)) if expected as usize > listed.max(1) => {
             cluster.at("expected-nodes").warning(format!(
-                "found {expected}, but discovery/static lists {listed} nodes; bootstrap needs a majority of {expected} nodes, so list them all or \
+                "found {expected}, but discovery/static lists {listed} nodes; a new cluster waits for {expected} nodes, so list them all or \
                  correct the number"
             ))
         }

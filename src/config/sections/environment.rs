@@ -100,7 +100,7 @@ pub(super) const EXPECTED_NODES: Variable = sets(
 pub(super) const BOOTSTRAP: Variable = sets(
     "TROUPEMQ_BOOTSTRAP",
     "cluster/expected-nodes",
-    "When empty nodes create a cluster: with a `majority` of the expected nodes (default), with `all` of them, or only on an \
+    "When empty nodes create a cluster: with `all` of the expected nodes (default), with a `majority` of them, or only on an \
      operator's command (`manual`). See [operations.md](operations.md#bootstrap-policy).",
 );
 pub(super) const DEMOTE_DEAD_VOTERS_AFTER: Variable = sets(
