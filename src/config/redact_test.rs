@@ -309,7 +309,10 @@ fn nothing_of_a_key_appears_in_a_message_about_the_files_of_jwt_and_tls() {
 #[test]
 fn only_the_origin_of_a_url_and_no_query_of_a_path_is_shown() {
     for (text, expected) in [
-        ("https://u:key@auth:8443/key?code=key#key", "https://auth:8443/***"),
+        (
+            "https://u:key@auth:8443/key?code=key#key",
+            "https://auth:8443/***",
+        ),
         ("/mqtt?token=key", "/mqtt?***"),
         ("/mqtt", "/mqtt"),
     ] {

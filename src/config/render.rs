@@ -185,7 +185,10 @@ impl Summary {
             _ => return self.value(value),
         }
         let name = format!("{}/{}", self.heading, self.name);
-        self.masked.entry(name).or_default().push(Secret::new(value));
+        self.masked
+            .entry(name)
+            .or_default()
+            .push(Secret::new(value));
     }
 
     pub(crate) fn take_masked(&mut self) -> Masked {

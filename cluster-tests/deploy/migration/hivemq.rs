@@ -145,10 +145,21 @@ fn an_unknown_element_is_an_error_in_each_section_that_controls_access() {
         "<postgresql><enabled>false</enabled><sinks/></postgresql>",
     ] {
         site.configure(&listener("tcp-listener", 1883, ""), more);
-        assert_says(&site.check(), 2, &["conf/config.xml:5:", ": unknown element; "]);
+        assert_says(
+            &site.check(),
+            2,
+            &["conf/config.xml:5:", ": unknown element; "],
+        );
     }
-    site.configure(&tls_listener(8883, "<client-auth-mode>REQUIRED</client-auth-mode>"), "");
-    assert_says(&site.check(), 2, &[": unknown element; ", "<client-authentication-mode>"]);
+    site.configure(
+        &tls_listener(8883, "<client-auth-mode>REQUIRED</client-auth-mode>"),
+        "",
+    );
+    assert_says(
+        &site.check(),
+        2,
+        &[": unknown element; ", "<client-authentication-mode>"],
+    );
 }
 
 #[test]

@@ -183,7 +183,10 @@ impl Rule {
     /// Marks a URL, or the path of one, that may contain a key. `config check` prints only the
     /// origin of a URL, and a path without its query.
     pub fn url(self) -> Self {
-        Self { is_url: true, ..self }
+        Self {
+            is_url: true,
+            ..self
+        }
     }
 
     /// Sets the value used if the element is absent.

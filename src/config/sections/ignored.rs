@@ -47,38 +47,65 @@ fn unsupported() -> impl Iterator<Item = Rule> {
         Rule::any(path, description).notice(Level::Warning, NO_EFFECT)
     };
     let of_tls = [
-        ("listeners/*/tls/native-ssl", "HiveMQ's choice of TLS library."),
+        (
+            "listeners/*/tls/native-ssl",
+            "HiveMQ's choice of TLS library.",
+        ),
         (
             "listeners/*/tls/concurrent-handshake-limit",
             "Use `connect-overload-protection` instead.",
         ),
         ("listeners/*/tls/ocsp-stapling", "OCSP stapling."),
-        ("listeners/*/tls/session-timeout", "The lifetime of a TLS session."),
+        (
+            "listeners/*/tls/session-timeout",
+            "The lifetime of a TLS session.",
+        ),
     ];
     let of_control_center = [
-        ("control-center/default-user-enabled", "HiveMQ's default user."),
-        ("control-center/default-login-mechanism-enabled", "HiveMQ's own login."),
-        ("control-center/max-session-idle-time", "The lifetime of an idle login."),
+        (
+            "control-center/default-user-enabled",
+            "HiveMQ's default user.",
+        ),
+        (
+            "control-center/default-login-mechanism-enabled",
+            "HiveMQ's own login.",
+        ),
+        (
+            "control-center/max-session-idle-time",
+            "The lifetime of an idle login.",
+        ),
         ("control-center/jwt-signing", "The key for HiveMQ's logins."),
     ];
     let others = [
         ("cluster/log-based", "HiveMQ's log-based clustering."),
-        ("mqtt-addons/client-lifecycle-topic/reserved-groups", "The topics for all clients."),
-        ("mqtt-addons/client-lifecycle-topic/groups", "Topics for groups of clients."),
+        (
+            "mqtt-addons/client-lifecycle-topic/reserved-groups",
+            "The topics for all clients.",
+        ),
+        (
+            "mqtt-addons/client-lifecycle-topic/groups",
+            "Topics for groups of clients.",
+        ),
         ("control-plane", "HiveMQ's control plane."),
         ("data-intelligence", "HiveMQ's Data Intelligence."),
     ];
     let of_tls = of_tls.map(|element| warned(element).unless("false").each(WITH_TLS));
     let of_control_center =
         of_control_center.map(|element| warned(element).when("control-center/enabled"));
-    of_tls.into_iter().chain(of_control_center).chain(others.map(warned))
+    of_tls
+        .into_iter()
+        .chain(of_control_center)
+        .chain(others.map(warned))
 }
 
 /// HiveMQ has separate stores for the two ends of a connection between nodes.
 fn node_stores() -> impl Iterator<Item = Rule> {
     const KEYS: &str = "a node has one key store; use <keystore>";
     const TRUST: &str = "a node has one trust store; use <truststore>";
-    let flags = ["cluster/transport/tcp/tls/enabled", "cluster/transport/udp/tls/enabled"];
+    let flags = [
+        "cluster/transport/tcp/tls/enabled",
+        "cluster/transport/udp/tls/enabled",
+    ];
     flags.into_iter().flat_map(|flag| {
         [
             ("server-keystore", KEYS),

@@ -294,7 +294,9 @@ fn remote_rules(base: &str) -> Vec<Rule> {
             true,
             "Uses WebSocket, if the `<websocket>` block is present.",
         ),
-        Rule::word(&at("websocket/server-path"), "The URL path.").url().default("/mqtt"),
+        Rule::word(&at("websocket/server-path"), "The URL path.")
+            .url()
+            .default("/mqtt"),
         Rule::word(&at("websocket/subprotocol"), "The subprotocol.").default("mqtt"),
     ];
     rules.extend(ClientTls::rules(&at("tls")));

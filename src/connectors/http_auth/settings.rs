@@ -77,7 +77,7 @@ impl CustomSection for HttpAuthSettings {
             Rule::flag("enabled", true, "Asks the service, if `<http>` is present."),
             Rule::text("url", "Receives a POST for each login.")
                 .url()
-.format("an `http` or `https` URL")
+                .format("an `http` or `https` URL")
                 .if_absent("required, unless there is `authorize`"),
             Rule::secret(
                 "authorization",
@@ -290,7 +290,7 @@ impl CustomSection for JwksSettings {
         let rules = [
             Rule::text("jwks-url", "The issuer's JSON Web Key Set.")
                 .url()
-.format("an `http` or `https` URL")
+                .format("an `http` or `https` URL")
                 .if_absent("none"),
             Rule::number(
                 "jwks-refresh-interval",
@@ -363,9 +363,7 @@ fn read_url(element: &View<'_>, risk: &str) -> Option<Url> {
         return None;
     };
     if !url.username().is_empty() || url.password().is_some() {
-        element.error(
-            "contains a user name or password; remove them from the URL",
-        );
+        element.error("contains a user name or password; remove them from the URL");
     }
     let is_loopback = match url.host() {
         Some(Host::Ipv4(address)) => address.is_loopback(),

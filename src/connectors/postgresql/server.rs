@@ -428,7 +428,8 @@ mod built {
 
         #[test]
         fn only_a_server_on_loopback_needs_no_ssl_mode() {
-            let schema = troupemq_config::Schema::new().with::<crate::postgresql::PostgresSettings>();
+            let schema =
+                troupemq_config::Schema::new().with::<crate::postgresql::PostgresSettings>();
             for (server, more, is_accepted) in [
                 ("127.0.0.1/iot", "", true),
                 ("localhost,[::1]/iot", "", true),
@@ -448,7 +449,11 @@ mod built {
                 );
                 let errors = schema.parse(text.as_bytes(), "c.xml", &|_| None).err();
                 let errors = errors.map(|errors| errors.to_string()).unwrap_or_default();
-                assert_eq!(!errors.contains("but no sslmode"), is_accepted, "{server}: {errors}");
+                assert_eq!(
+                    !errors.contains("but no sslmode"),
+                    is_accepted,
+                    "{server}: {errors}"
+                );
             }
         }
 

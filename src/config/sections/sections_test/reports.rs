@@ -89,7 +89,10 @@ fn elements_that_are_unknown_misplaced_or_doubled_are_distinguished() {
     ] {
         let misplaced = check_text(&file(xml));
         assert_eq!(misplaced.errors, []);
-        assert_eq!(misplaced.warnings[0].to_string(), format!("c.xml:3: {expected}"));
+        assert_eq!(
+            misplaced.warnings[0].to_string(),
+            format!("c.xml:3: {expected}")
+        );
     }
     let doubled = error(&file("<mqtt/>\n<mqtt/>"));
     assert_eq!(
@@ -237,8 +240,12 @@ fn a_setting_without_effect_is_reported() {
 
 #[test]
 fn only_the_first_hundred_messages_of_each_level_are_shown() {
-    let many: String = (0..19_000).map(|n| format!("<e{n}/>")).collect::<Vec<_>>().concat();
-    let rest = "c.xml: 18900 more of this level are not shown; correct the first 100, and check again";
+    let many: String = (0..19_000)
+        .map(|n| format!("<e{n}/>"))
+        .collect::<Vec<_>>()
+        .concat();
+    let rest =
+        "c.xml: 18900 more of this level are not shown; correct the first 100, and check again";
     let warned = check_text(&file(&many));
     assert!(warned.settings.is_some());
     let refused = check_text(&file(&nest("security", &many)));

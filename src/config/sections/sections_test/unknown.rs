@@ -26,7 +26,13 @@ fn an_unknown_element_is_an_error_only_in_a_section_that_controls_access() {
     ] {
         assert_eq!(level(path), Some(Level::Error), "{path}");
     }
-    for path in ["securty", "mqtt/header", "cluster/transprt", "cluster/raft/x", "health-api/x"] {
+    for path in [
+        "securty",
+        "mqtt/header",
+        "cluster/transprt",
+        "cluster/raft/x",
+        "health-api/x",
+    ] {
         assert_eq!(level(path), Some(Level::Warning), "{path}");
     }
 }
@@ -50,7 +56,12 @@ fn a_misplaced_element_for_tls_logins_or_tenants_is_an_error_anywhere() {
 
 #[test]
 fn hivemqs_elements_without_a_counterpart_are_not_unknown() {
-    let tls = ["native-ssl", "concurrent-handshake-limit", "ocsp-stapling/override-url", "session-timeout"];
+    let tls = [
+        "native-ssl",
+        "concurrent-handshake-limit",
+        "ocsp-stapling/override-url",
+        "session-timeout",
+    ];
     let of_listeners = ["tcp", "websocket"]
         .into_iter()
         .flat_map(|kind| tls.map(|name| format!("listeners/tls-{kind}-listener/tls/{name}")));
@@ -77,9 +88,15 @@ fn hivemqs_elements_without_a_counterpart_are_not_unknown() {
 #[test]
 fn hivemqs_stores_for_nodes_are_refused_only_if_tls_is_on() {
     let tls = |enabled: bool| {
-        let inside = format!("<enabled>{enabled}</enabled><server-keystore><path>a</path></server-keystore>");
+        let inside = format!(
+            "<enabled>{enabled}</enabled><server-keystore><path>a</path></server-keystore>"
+        );
         check_text(&file(&nest("cluster/transport/tcp/tls", &inside))).errors
     };
     assert_eq!(tls(false), []);
-    assert!(tls(true).iter().any(|error| error.message.ends_with("use <keystore>")));
+    assert!(
+        tls(true)
+            .iter()
+            .any(|error| error.message.ends_with("use <keystore>"))
+    );
 }

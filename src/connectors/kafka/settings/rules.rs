@@ -138,10 +138,16 @@ fn to_kafka(mapping: &str) -> Vec<Rule> {
         .unit("bytes")
         .hivemq(),
         Rule::any(&at("kafka-record-headers"), "No effect.")
-            .notice(Level::Warning, "has no effect; <record-metadata> adds headers")
+            .notice(
+                Level::Warning,
+                "has no effect; <record-metadata> adds headers",
+            )
             .hivemq(),
         Rule::any(&at("kafka-partition-strategy"), "No effect.")
-            .notice(Level::Warning, "has no effect; <record-key> selects the partition")
+            .notice(
+                Level::Warning,
+                "has no effect; <record-key> selects the partition",
+            )
             .hivemq(),
         Rule::number(
             &at("max-queue-size"),

@@ -128,7 +128,13 @@ fn a_tls_prefix_turns_tls_on() {
     }
     let unverified = "<tls><hostname-verification>false</hostname-verification></tls>";
     let (settings, _) = cluster("SSL://k:1", unverified).unwrap();
-    assert!(!settings.clusters[0].tls.as_ref().unwrap().hostname_verification);
+    assert!(
+        !settings.clusters[0]
+            .tls
+            .as_ref()
+            .unwrap()
+            .hostname_verification
+    );
     let errors = cluster("SSL://k:1", "<tls><enabled>false</enabled></tls>").unwrap_err();
     assert!(errors.contains("remove the prefix"), "{errors}");
 }

@@ -34,8 +34,9 @@ pub(super) const AUDIENCE: Refusal =
     refusal("Authentication failed because the token is for another audience; see <audience>");
 pub(super) const CLIENT: Refusal =
     refusal("Authentication failed because the token is for another client; see <verify-claim>");
-pub(super) const USER_NAME: Refusal =
-    refusal("Authentication failed because the user name in the token is not valid; see <user-name-claim>");
+pub(super) const USER_NAME: Refusal = refusal(
+    "Authentication failed because the user name in the token is not valid; see <user-name-claim>",
+);
 
 /// The result of valid claims.
 #[derive(Debug, PartialEq, Eq)]

@@ -753,12 +753,7 @@ fn permissions_come_from_the_token_or_from_its_roles() {
             json!({"roles": ["reader"], "permissions": permissions}),
             ok("ynynn yyn"),
         ),
-        (
-            W::All,
-            None,
-            json!({"permissions": "#"}),
-            Err(PERMISSIONS),
-        ),
+        (W::All, None, json!({"permissions": "#"}), Err(PERMISSIONS)),
         (
             W::Nothing,
             Some(files()),
