@@ -62,7 +62,7 @@ impl Keys {
         format!(
             "<jwt><secret-file>{folder}/secret</secret-file><jwks-file>{folder}/jwks.json</jwks-file>\
              <keys-reload-interval>1</keys-reload-interval><authentication-method>{METHOD}</authentication-method>\
-             <leeway>0</leeway>{more}</jwt>"
+             <leeway>0</leeway><allow-any-audience>true</allow-any-audience>{more}</jwt>"
         )
     }
 }

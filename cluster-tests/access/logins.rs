@@ -23,6 +23,8 @@ fn secured(files: &Rbac) -> Config {
     }
 }
 
+const ANY_AUDIENCE: &str = "<allow-any-audience>true</allow-any-audience>";
+
 fn jwt(more: &str) -> String {
     format!("<jwt><secret>{SECRET}</secret>{more}</jwt>")
 }
@@ -92,7 +94,7 @@ async fn a_connected_client_loses_revoked_rights_at_the_reload() {
     let files = Rbac::new(&users, &[("all", &["#"]), ("some", &["t", "kept"])], "");
     let both = files.element().replace(
         "</authentication>",
-        &format!("{}</authentication>", jwt("")),
+        &format!("{}</authentication>", jwt(ANY_AUDIENCE)),
     );
     let node = Node::ready(Config {
         more: format!("<security>{both}</security>"),
@@ -215,33 +217,26 @@ async fn the_scram_salt_of_an_unknown_user_is_the_same_on_all_nodes() {
 }
 
 #[tokio::test]
-async fn a_missing_jwt_audience_is_a_warning_at_the_check_and_at_the_start() {
+async fn a_node_starts_without_a_jwt_audience_only_if_any_is_allowed() {
     let _permit = acquire(Weight::Node);
-    for (more, warns) in [
-        ("", true),
-        ("<allow-any-audience>true</allow-any-audience>", false),
-    ] {
-        let more = format!(
+    let config = |more: &str| Config {
+        more: format!(
             "<security><authentication>{}</authentication></security>",
             jwt(more)
-        );
-        let node = Node::ready(Config {
-            more,
-            ..Config::default()
-        });
-        let check = node.config_check();
-        assert_eq!(check.code, Some(0), "{check:?}");
-        for output in [check.stdout + &check.stderr, node.stderr()] {
-            assert_eq!(output.contains("add <audience>"), warns, "{output}");
-        }
-        let token = hs256(
-            SECRET,
-            &json!({"sub": "u", "exp": in_s(600), "aud": "billing"}),
-        );
-        Client::connect(
-            node.mqtt(),
-            &Options::v5("c").username("u").password(&token),
-        )
-        .await;
-    }
+        ),
+        ..Config::default()
+    };
+    let refusal = Node::new(config("")).refused();
+    assert!(refusal.stderr.contains("add <audience>"), "{refusal:?}");
+
+    let node = Node::ready(config(ANY_AUDIENCE));
+    let token = hs256(
+        SECRET,
+        &json!({"sub": "u", "exp": in_s(600), "aud": "billing"}),
+    );
+    Client::connect(
+        node.mqtt(),
+        &Options::v5("c").username("u").password(&token),
+    )
+    .await;
 }

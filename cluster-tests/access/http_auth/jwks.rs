@@ -14,7 +14,7 @@ use crate::harness::permit::{Weight, acquire};
 use crate::harness::{SOON, wait};
 
 fn claims() -> Value {
-    json!({"sub": "ann", "aud": "mqtt", "exp": in_s(600), "permissions": [{"topic": "#"}]})
+    json!({"sub": "ann", "iss": "us", "aud": "mqtt", "exp": in_s(600), "permissions": [{"topic": "#"}]})
 }
 
 fn signed_by(issuer: &Issuer, user: &str) -> Options {
@@ -23,7 +23,7 @@ fn signed_by(issuer: &Issuer, user: &str) -> Options {
 
 fn start(server: &Server, more: &str) -> Node {
     Node::ready(config(&format!(
-        "<jwt><jwks-url>{}</jwks-url><audience>mqtt</audience>{more}</jwt>",
+        "<jwt><jwks-url>{}</jwks-url><issuer>us</issuer><audience>mqtt</audience>{more}</jwt>",
         server.url
     )))
 }
@@ -94,4 +94,19 @@ async fn the_periodic_fetch_removes_a_withdrawn_key_but_not_a_configured_one() {
         code(&node, login("b", &hs256(secret, &claims()))).await,
         Success
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn keys_from_a_url_need_an_issuer_unless_any_is_allowed() {
+    let _permit = acquire(Weight::Node);
+    let server = Server::start(|_| (404, String::new())).await;
+    let url = &server.url;
+    let with = |more: &str| {
+        config(&format!(
+            "<jwt><jwks-url>{url}</jwks-url><audience>mqtt</audience>{more}</jwt>"
+        ))
+    };
+    let refusal = Node::new(with("")).refused();
+    assert!(refusal.stderr.contains("add <issuer>"), "{refusal:?}");
+    Node::ready(with("<allow-any-issuer>true</allow-any-issuer>"));
 }

@@ -98,7 +98,7 @@ async fn only_the_listed_users_may_have_no_prefix() {
 async fn a_node_without_the_mount_point_refuses_the_tenants_of_its_peers_from_its_start() {
     let service = Server::start(answer).await;
     let authenticators = format!(
-        "<jwt><secret>{SECRET}</secret></jwt><http><url>{}</url></http>",
+        "<jwt><secret>{SECRET}</secret><allow-any-audience>true</allow-any-audience></jwt><http><url>{}</url></http>",
         service.url
     );
     let mut trio = Trio::new(Weight::Cluster, |config| {

@@ -52,7 +52,7 @@ fn each_kind_of_refused_file_is_announced_until_it_is_corrected() {
         ),
         more: format!(
             "<security><authentication><file-rbac><folder>{rbac_home}</folder></file-rbac>\
-             <jwt><jwks-file>{home}/jwks</jwks-file><algorithm>ES256</algorithm></jwt>\
+             <jwt><jwks-file>{home}/jwks</jwks-file><algorithm>ES256</algorithm><allow-any-audience>true</allow-any-audience></jwt>\
              </authentication></security>\
              <mosquitto-access><policy><acl-file>{home}/acl</acl-file>\
              <reload-on-sighup-only>true</reload-on-sighup-only></policy></mosquitto-access>"

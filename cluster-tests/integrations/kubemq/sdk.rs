@@ -69,7 +69,7 @@ fn tokens_permissions_and_client_certificates_are_checked() {
     let folder = pki.path().display();
     let (certificate, key) = pki.client_files("service");
     let more = format!(
-        "<security><authentication><jwt><secret>{SECRET}</secret><leeway>0</leeway></jwt></authentication></security>"
+        "<security><authentication><jwt><secret>{SECRET}</secret><leeway>0</leeway><allow-any-audience>true</allow-any-audience></jwt></authentication></security>"
     );
     let mut config = Config {
         more,

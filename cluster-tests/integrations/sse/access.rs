@@ -19,7 +19,7 @@ const SECRET: &str = "a secret of more than thirty-two bytes";
 
 pub(super) fn jwt_section() -> String {
     format!(
-        "<security><authentication><jwt><secret>{SECRET}</secret><leeway>0</leeway></jwt></authentication></security>"
+        "<security><authentication><jwt><secret>{SECRET}</secret><leeway>0</leeway><allow-any-audience>true</allow-any-audience></jwt></authentication></security>"
     )
 }
 

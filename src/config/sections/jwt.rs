@@ -123,7 +123,7 @@ fn claim_rules() -> Vec<Rule> {
             .prints_with(detail(|jwt| jwt.expiry_required)),
         Rule::text("issuer", "An accepted value of `iss`.")
             .repeated()
-            .if_absent("any")
+            .if_absent("any; required with `jwks-url`")
             .prints_with(detail(|jwt| {
                 list(jwt.issuers.iter().map(String::as_str), "any")
             })),
@@ -132,14 +132,19 @@ fn claim_rules() -> Vec<Rule> {
             "An accepted value of `aud`, or of one of its elements.",
         )
         .repeated()
-        .if_absent("any, with a warning")
+        .if_absent("required")
         .prints_with(detail(|jwt| {
             list(jwt.audiences.iter().map(String::as_str), "any")
         })),
         Rule::flag(
             "allow-any-audience",
             false,
-            "Confirms that tokens for any audience are accepted if `audience` is absent.",
+            "Accepts tokens for any audience, in place of `audience`.",
+        ),
+        Rule::flag(
+            "allow-any-issuer",
+            false,
+            "Accepts tokens of any issuer with the keys of `jwks-url`, in place of `issuer`.",
         ),
         Rule::text("user-name-claim", "The claim with the client's user name.")
             .format(CLAIM)
@@ -223,8 +228,15 @@ pub(super) fn read(jwt: &View<'_>, file_rbac: bool) -> Option<JwtSettings> {
             .map(str::to_owned)
             .collect()
     };
-    let audiences = texts("audience");
-    check_audience(jwt, &audiences);
+    // RFC 7519 section 4.1.3 requires a receiver to refuse a token that is meant for others.
+    check_claim(
+        jwt,
+        "audience",
+        Some("tokens that were issued for other services would be accepted"),
+    );
+    let has_url = super::authentication::custom(jwt, "jwks-url").is_some();
+    let risk = "a provider that signs for many tenants with these keys would admit all of them";
+    check_claim(jwt, "issuer", has_url.then_some(risk));
     Some(JwtSettings {
         token_from: jwt.choice("token-from", TOKEN_FROM),
         method: method(jwt),
@@ -234,7 +246,7 @@ pub(super) fn read(jwt: &View<'_>, file_rbac: bool) -> Option<JwtSettings> {
         leeway_s: jwt.get("leeway"),
         expiry_required: jwt.flag("expiry-required"),
         issuers: texts("issuer"),
-        audiences,
+        audiences: texts("audience"),
         user_name_claim: jwt.get("user-name-claim"),
         verify: jwt.all("verify-claim").iter().filter_map(verify).collect(),
         permissions_claim: jwt.get("permissions-claim"),
@@ -243,18 +255,17 @@ pub(super) fn read(jwt: &View<'_>, file_rbac: bool) -> Option<JwtSettings> {
     })
 }
 
-/// RFC 7519 section 4.1.3 requires a receiver to refuse a token that is meant for others. A missing
-/// audience is only a warning, so that existing configurations keep working.
-fn check_audience(jwt: &View<'_>, audiences: &[String]) {
-    match (audiences.is_empty(), jwt.flag("allow-any-audience")) {
-        (true, false) => jwt.warning(
-            "no audience is configured, so tokens that were issued for other services are accepted; add <audience> with the \
-             `aud` of this broker's tokens, or <allow-any-audience>true</allow-any-audience> if that is intended",
-        ),
-        (false, true) => jwt
-            .at("allow-any-audience")
-            .warning("has no effect: only the configured <audience> is accepted"),
-        (true, true) | (false, false) => {}
+/// With a `risk`, the file must have the element `name`, or allow any value.
+fn check_claim(jwt: &View<'_>, name: &str, risk: Option<&str>) {
+    let any = format!("allow-any-{name}");
+    match (jwt.at(name).exists(), jwt.flag(&any), risk) {
+        (false, false, Some(risk)) => jwt.error(format!(
+            "no {name} is configured, so {risk}; add <{name}> with the value in this broker's tokens, or <{any}>true</{any}>"
+        )),
+        (true, true, _) => jwt
+            .at(&any)
+            .warning(format!("has no effect: only the configured <{name}> is accepted")),
+        _ => {}
     }
 }
 
@@ -408,9 +419,12 @@ const EXAMPLE: &str = "\
 
 const MISTAKES: &[&str] = &[
     "<security><authentication><jwt/></authentication></security>",
-    "<security><authentication><jwt><secret>0123456789abcdef0123456789abcdef</secret><algorithm>none</algorithm></jwt></authentication></security>",
-    "<security><authentication><jwt><secret>0123456789abcdef0123456789abcdef</secret><algorithm>RS256</algorithm></jwt></authentication></security>",
-    "<security><authentication><jwt><secret>0123456789abcdef0123456789abcdef</secret><without-permissions>FILE_RBAC</without-permissions></jwt></authentication></security>",
-    "<security><authentication><jwt><secret>0123456789abcdef0123456789abcdef</secret><verify-claim><claim>device</claim>\
-         <value>${{device}}</value></verify-claim></jwt></authentication></security>",
+    "<security><authentication><jwt><secret>0123456789abcdef0123456789abcdef</secret><audience>mqtt</audience>\
+         <algorithm>RS256</algorithm></jwt></authentication></security>",
+    "<security><authentication><jwt><secret>0123456789abcdef0123456789abcdef</secret><audience>mqtt</audience>\
+         <without-permissions>FILE_RBAC</without-permissions></jwt></authentication></security>",
+    "<security><authentication><jwt><secret>0123456789abcdef0123456789abcdef</secret><audience>mqtt</audience><verify-claim>\
+         <claim>device</claim><value>${{device}}</value></verify-claim></jwt></authentication></security>",
+    "<security><authentication><jwt><secret>0123456789abcdef0123456789abcdef</secret><audience>mqtt</audience>\
+         <algorithm>none</algorithm></jwt></authentication></security>",
 ];

@@ -453,7 +453,7 @@ mod tests {
             ),
             ("", false),
         ] {
-            let secret = "<secret>0123456789abcdef0123456789abcdef</secret>";
+            let secret = "<secret>0123456789abcdef0123456789abcdef</secret><allow-any-audience>true</allow-any-audience>";
             let loaded = load(
                 MINIMAL,
                 &format!(

@@ -309,7 +309,7 @@ impl CustomSection for JwksSettings {
             .rules(ClientTls::rules("jwks-tls"))
             .examples(
                 "<security>\n  <authentication>\n    <jwt>\n      <jwks-url>https://issuer.example.com/.well-known/jwks.json</jwks-url>\n      \
-                 <audience>mqtt</audience>\n    </jwt>\n  </authentication>\n</security>",
+                 <issuer>https://issuer.example.com</issuer>\n      <audience>mqtt</audience>\n    </jwt>\n  </authentication>\n</security>",
                 &[],
             )
     }

@@ -22,7 +22,10 @@ fn tokens_are_checked_as_the_file_says() {
             .settings
             .map(|settings| settings.security.authentication.jwt.unwrap())
     };
-    let default = read("<jwks-file>FIXTURES/jwks.json</jwks-file>").unwrap();
+    let default = read(
+        "<jwks-file>FIXTURES/jwks.json</jwks-file><allow-any-audience>true</allow-any-audience>",
+    )
+    .unwrap();
     assert_eq!(
         (default.token_from, default.method.as_deref()),
         (TokenFrom::Password, None)
@@ -162,7 +165,7 @@ fn invalid_token_keys_are_reported_with_their_line_before_the_start() {
         ),
     ];
     for (inside, reported) in table {
-        let error = error(&jwt(&inside));
+        let error = error(&jwt(&(inside + "<audience>a</audience>")));
         assert!(
             error.starts_with("c.xml:3: <security/authentication/jwt") && error.contains(reported),
             "{reported}: {error}"
@@ -222,15 +225,15 @@ fn warnings_of(inside: &str) -> Vec<String> {
 }
 
 #[test]
-fn a_missing_audience_is_a_warning_unless_any_is_allowed() {
-    let warnings =
-        |more: &str| warnings_of(&format!("<jwks-file>FIXTURES/jwks.json</jwks-file>{more}"));
+fn a_missing_audience_is_an_error_unless_any_is_allowed() {
+    let keys = "<jwks-file>FIXTURES/jwks.json</jwks-file>";
+    let warnings = |more: &str| warnings_of(&format!("{keys}{more}"));
     let audience = "<audience>mqtt</audience>";
     let any = "<allow-any-audience>true</allow-any-audience>";
-    let missing = warnings("");
+    let missing = error(&jwt(keys));
     assert!(
-        missing.len() == 1 && missing[0].contains("add <audience>") && missing[0].contains(any),
-        "{missing:?}"
+        missing.contains("add <audience>") && missing.contains(any),
+        "{missing}"
     );
     assert_eq!((warnings(audience), warnings(any)), (vec![], vec![]));
     assert!(warnings(&format!("{audience}{any}"))[0].contains("has no effect"));
