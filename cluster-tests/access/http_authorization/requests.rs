@@ -97,11 +97,13 @@ async fn the_service_sees_the_topics_and_the_client_id_that_a_tenant_sent() {
     let _permit = acquire(Weight::Node);
     let backend = Backend::start().await;
     let listener_options = "<mount-point>${{attr.team}}/</mount-point>".to_owned();
-    let node = Node::ready(Config {
+    let mut config = Config {
         listener_options,
         more: backend.sections("", ""),
         ..Config::default()
-    });
+    };
+    crate::access::users::allow_without_prefix(&mut config, &["root"]);
+    let node = Node::ready(config);
     let options = user("ann").persistent().will("allow/door", "gone", 0);
     Client::subscribed(node.mqtt(), &options, &["$share/pool/allow/door"])
         .await

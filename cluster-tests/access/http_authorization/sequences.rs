@@ -175,6 +175,7 @@ impl Site {
             .listeners
             .replace("<port>", &format!("{}<port>", config.listener_options));
         enable_with(&mut config, &inside);
+        crate::access::users::allow_without_prefix(&mut config, &[]);
         let mut node = Node::new(config);
         node.log = Some("info");
         node.start();

@@ -146,11 +146,13 @@ async fn a_will_is_checked_against_a_changed_answer() {
             if is_superuser { &superuser } else { &first }.to_string(),
         )
     });
-    let node = Node::ready(Config {
+    let mut config = Config {
         more: backend.sections("", ""),
         listener_options: "<mount-point>${{attr.team}}/</mount-point>".to_owned(),
         ..Config::default()
-    });
+    };
+    crate::access::users::allow_without_prefix(&mut config, &[]);
+    let node = Node::ready(config);
     let api = Api::of(&node);
     let mut watcher = watcher(&node).await;
     let mut connected = Vec::new();

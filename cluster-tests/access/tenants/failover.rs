@@ -20,6 +20,7 @@ const TENANTS: [(&str, &str); 2] = [("ann", ACME), ("bob", BOLT)];
 
 fn enable(config: &mut Config) {
     users::enable_with(config, "");
+    users::allow_without_prefix(config, &["backend"]);
     config.listener_options = format!(
         "{MOUNT_POINT}<max-connections-per-mount-point>2</max-connections-per-mount-point>"
     );

@@ -68,7 +68,8 @@ async fn a_missing_or_invalid_attribute_refuses_the_login() {
 async fn a_token_gives_the_user_name_and_the_attribute() {
     let _permit = acquire(Weight::Node);
     let more = format!(
-        "<security><authentication><jwt><secret>{SECRET}</secret><allow-any-audience>true</allow-any-audience></jwt></authentication></security>{}",
+        "<security><authentication><jwt><secret>{SECRET}</secret><allow-any-audience>true</allow-any-audience></jwt></authentication>\
+         <users-without-prefix/></security>{}",
         api::xml("")
     );
     let listener_options = "<mount-point>${{attr.team}}/${{username}}/</mount-point>".to_owned();

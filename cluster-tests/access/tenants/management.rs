@@ -121,6 +121,7 @@ async fn an_import_refuses_a_misspelled_attribute_and_a_missing_tenant() {
     let mut config = Config::default();
     crate::access::users::enable_with(&mut config, "");
     config.listener_options += MOUNT_POINT;
+    crate::access::users::allow_without_prefix(&mut config, &[]);
     let node = Node::ready(config);
     for (title, cell, cause) in [
         ("ATTR.TEAM", "acme/", "the title attr.team"),

@@ -16,6 +16,7 @@ mod topics;
 use serde_json::{Value, json};
 
 use crate::access::http_auth::server::Server;
+use crate::access::users::allow_without_prefix;
 use crate::admin::rest::api;
 use crate::harness::client::{Client, Options};
 use crate::harness::config::Config;
@@ -56,6 +57,7 @@ impl Platform {
             more,
             ..Config::default()
         };
+        allow_without_prefix(&mut config, &["user", "backend"]);
         shape(&mut config);
         Self {
             node: Node::ready(config),

@@ -21,17 +21,14 @@ use crate::integrations::sse::{self, Reader};
 const SECRET: &str = "a secret of more than thirty-two bytes";
 
 /// SSE and the listener at the returned address lack the mount point.
-async fn with_omissions(template: &str, security: &str) -> (Platform, SocketAddr) {
+async fn with_omissions(template: &str) -> (Platform, SocketAddr) {
     let port = ports::reserve();
     let platform = Platform::start_with(|config| {
         config.listener_options = format!("<mount-point>{template}</mount-point>");
         config.listeners += &format!(
             "<tcp-listener><port>{port}</port><bind-address>127.0.0.1</bind-address></tcp-listener>"
         );
-        config.more = config
-            .more
-            .replace(MOUNT_POINT, "")
-            .replace("</security>", &format!("{security}</security>"));
+        config.more = config.more.replace(MOUNT_POINT, "");
     })
     .await;
     (platform, SocketAddr::from(([127, 0, 0, 1], port)))
@@ -40,7 +37,7 @@ async fn with_omissions(template: &str, security: &str) -> (Platform, SocketAddr
 #[tokio::test(flavor = "multi_thread")]
 async fn a_listener_without_the_mount_point_refuses_tenants_and_is_named_by_the_check() {
     let _permit = acquire(Weight::Node);
-    let (platform, unmounted) = with_omissions("t/${{attr.team}}/", "").await;
+    let (platform, unmounted) = with_omissions("t/${{attr.team}}/").await;
     let mounted = platform.node.mqtt();
     for (address, attributes, expected) in [
         (unmounted, json!({"team": "a"}), NotAuthorized),
@@ -48,7 +45,6 @@ async fn a_listener_without_the_mount_point_refuses_tenants_and_is_named_by_the_
         (unmounted, json!({"team": ""}), Success),
         (unmounted, json!({"site": "a"}), Success),
         (mounted, json!({"team": ""}), Success),
-        (mounted, json!({"team": "a/east"}), Success),
     ] {
         let options = login("user", &attributes.to_string());
         assert_eq!(connack(address, &options).await, expected, "{attributes}");
@@ -59,7 +55,6 @@ async fn a_listener_without_the_mount_point_refuses_tenants_and_is_named_by_the_
     for warning in [
         "tcp-listener>: has no <mount-point>",
         "<sse>: has no <mount-point>",
-        "in <security><users-without-prefix>",
     ] {
         assert_eq!(checked.matches(warning).count(), 1, "{warning}: {checked}");
     }
@@ -68,10 +63,9 @@ async fn a_listener_without_the_mount_point_refuses_tenants_and_is_named_by_the_
 #[tokio::test(flavor = "multi_thread")]
 async fn only_the_listed_users_may_have_no_prefix() {
     let _permit = acquire(Weight::Node);
-    let list = "<users-without-prefix><name>backend</name></users-without-prefix>";
-    let (platform, unmounted) = with_omissions("t/${{attr.team}}/", list).await;
+    let (platform, unmounted) = with_omissions("t/${{attr.team}}/").await;
     let mounted = platform.node.mqtt();
-    let (_by_name, beside_names) = with_omissions("${{username}}/", list).await;
+    let (_by_name, beside_names) = with_omissions("${{username}}/").await;
     for (address, user, team, expected) in [
         (mounted, "ann", "a", Success),
         (mounted, "ann", "", NotAuthorized),
@@ -90,7 +84,7 @@ async fn only_the_listed_users_may_have_no_prefix() {
             "{user} of {team:?}"
         );
     }
-    let target = format!("/mqtt?{}", query("", "door"));
+    let target = format!("/mqtt?{}", query("", "door")).replace("username=user", "username=ann");
     assert_eq!(Reader::of(&platform.node).status(&target).await, 401);
 }
 
@@ -107,6 +101,9 @@ async fn a_node_without_the_mount_point_refuses_the_tenants_of_its_peers_from_it
         config.listener_options = MOUNT_POINT.to_owned();
     });
     trio.nodes[2].config.listener_options.clear();
+    for node in &mut trio.nodes[..2] {
+        users::allow_without_prefix(&mut node.config, &["user", "backend"]);
+    }
     trio.start_all();
     let api = Api::of(&trio.nodes[0]);
     let cases = [
@@ -120,7 +117,10 @@ async fn a_node_without_the_mount_point_refuses_the_tenants_of_its_peers_from_it
     assert!(trio.nodes[2].stop().success());
     trio.nodes[2].start();
     for (user, team, expected) in cases {
-        let token = hs256(SECRET, &json!({"exp": in_s(600), "team": team}));
+        let token = hs256(
+            SECRET,
+            &json!({"sub": user, "exp": in_s(600), "team": team}),
+        );
         for options in [
             tenant(team, "pump"),
             login("holder", &token),

@@ -249,6 +249,7 @@ async fn a_refused_login_is_found_under_the_key_of_a_tenant() {
     let mut config = Config::default();
     enable(&mut config);
     config.listener_options = "<mount-point>teams/${{username}}/</mount-point>".to_owned();
+    super::allow_without_prefix(&mut config, &[]);
     let node = Node::ready(config);
     let api = Api::of(&node);
     put_role(&api, "device", &["#"]).await;

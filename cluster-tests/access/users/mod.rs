@@ -31,6 +31,19 @@ pub fn enable_with(config: &mut Config, authenticators: &str) {
     );
 }
 
+/// Adds `<users-without-prefix>` to the `<security>` of `config`.
+pub fn allow_without_prefix(config: &mut Config, users: &[&str]) {
+    let names: Vec<_> = users
+        .iter()
+        .map(|user| format!("<name>{user}</name>"))
+        .collect();
+    let list = format!(
+        "<users-without-prefix>{}</users-without-prefix></security>",
+        names.concat()
+    );
+    config.more = config.more.replace("</security>", &list);
+}
+
 fn enable(config: &mut Config) {
     enable_with(config, "");
 }

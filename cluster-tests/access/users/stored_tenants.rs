@@ -16,6 +16,7 @@ const REVOKED: &str = "access/revoked-certificates";
 
 fn with_mount_point(config: &mut Config) {
     config.listener_options += "<mount-point>${{attr.team}}</mount-point>";
+    super::allow_without_prefix(config, &[]);
 }
 
 async fn check(node: &Node) {

@@ -66,11 +66,13 @@ async fn a_column_chooses_the_mount_point() {
                  FROM (VALUES ('ann', 'acme'), ('backend', ''), ('nobody', NULL)) AS users (name, team) \
                  WHERE name = $1</password-query>";
     let listener_options = "<mount-point>${{attr.team}}/</mount-point>".to_owned();
-    let node = Node::ready(Config {
+    let mut config = Config {
         listener_options,
         more: authentication(&postgres, query),
         ..Config::default()
-    });
+    };
+    crate::access::users::allow_without_prefix(&mut config, &["backend"]);
+    let node = Node::ready(config);
     let mut backend = Client::subscribed(node.mqtt(), &login("backend", "password"), &["#"]).await;
     Client::connect(node.mqtt(), &login("ann", "password"))
         .await

@@ -99,7 +99,8 @@ pub(super) fn section() -> Section {
             "users-without-prefix",
             "Refuses every other client that gets no prefix from a `mount-point`, and a `/` in an attribute that is only a part of one. \
              The list may be empty. See [tenants.md](tenants.md).",
-        ),
+        )
+        .if_absent("required if a mount point has a placeholder"),
         Rule::text(
             "users-without-prefix/name",
             "A user that may have no prefix, and so can reach the topics of all tenants.",

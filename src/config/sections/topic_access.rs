@@ -17,7 +17,7 @@ pub(crate) struct TopicAccess {
     pub(crate) mount_point_attributes: Vec<String>,
     /// The attributes that a mount point or a request to the authorization service uses.
     pub(crate) attribute_names: Vec<String>,
-    /// `None` if any client may have no prefix.
+    /// `None` if any client may have no prefix. All mount points are then fixed.
     pub(crate) users_without_prefix: Option<BTreeSet<String>>,
     /// `None` if SSE is off.
     sse_mount_point: Option<String>,
@@ -40,30 +40,17 @@ pub(crate) fn read(root: &View<'_>, options: &[ListenerOptions]) -> TopicAccess 
 
     let mount_point_attributes = attribute_names(&mount_points);
     let users_without_prefix = users_without_prefix(root);
-    let consequence = if users_without_prefix.is_some() {
-        Some("it refuses all clients except <users-without-prefix>")
-    } else if !mount_point_attributes.is_empty() {
-        Some("it refuses the clients of tenants")
-    } else {
-        mount_points.iter().any(depends_on_login).then_some(
-            "every user can reach the topics of all tenants here, unless you set <security><users-without-prefix>",
-        )
-    };
-    if let Some(consequence) = consequence {
+    if users_without_prefix.is_some() {
         let unmounted = listeners.iter().cloned().chain(enabled_sse(root));
         for listener in unmounted.filter(|it| !it.at("mount-point").exists()) {
-            listener.warning(format!(
-                "has no <mount-point>, so {consequence}; add the mount point if tenants log in here"
-            ));
+            listener.warning(
+                "has no <mount-point>, so it refuses all clients except <users-without-prefix>; add the mount point if tenants log in here",
+            );
         }
-    }
-    let has_attribute = |it: &&View<'_>| !attribute_names(std::slice::from_ref(*it)).is_empty();
-    if users_without_prefix.is_none()
-        && let Some(mount_point) = mount_points.iter().find(has_attribute)
-    {
-        mount_point.warning(
-            "any login with an empty attribute gets no prefix, and can reach the topics of all tenants; list the users that \
-             may do so in <security><users-without-prefix>",
+    } else if let Some(mount_point) = mount_points.iter().find(|it| depends_on_login(it)) {
+        mount_point.error(
+            "has a placeholder, but nothing says which users may have no prefix, and so reach all tenants; add \
+             <users-without-prefix><name>..</name></users-without-prefix> to <security>, or <users-without-prefix/> for none",
         );
     }
     let fields: Vec<_> = authorize

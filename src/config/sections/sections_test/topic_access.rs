@@ -5,6 +5,8 @@ use crate::mosquitto::MosquittoAccess;
 use crate::settings::{OnDeniedPublish, SharedStrategy, SharedSubscriptionSettings};
 use crate::{Config, Schema};
 
+const NOBODY: &str = "<security><users-without-prefix/></security>";
+
 fn parse(xml: &str) -> Result<Config, String> {
     Schema::new()
         .with::<SharedSubscriptionSettings>()
@@ -33,7 +35,8 @@ fn differences(here: &str, there: &str) -> Vec<String> {
 fn a_listener_has_a_mount_point_with_its_options() {
     let inside = "<mount-point>${{attr.team}}/${{username}}/</mount-point><share-client-ids>true</share-client-ids>\
                   <max-connections-per-mount-point>5</max-connections-per-mount-point>";
-    let config = parse(&listeners(&listener(1883, inside))).unwrap();
+    let mounted = nest("listeners", &listener(1883, inside));
+    let config = parse(&format!("<hivemq>{mounted}{NOBODY}</hivemq>")).unwrap();
     let options = config.listener_options("tcp-listener-1883");
     assert_eq!(
         (
@@ -74,6 +77,14 @@ fn a_mount_point_that_would_not_separate_tenants_is_an_error() {
             listener(1, "<mountpoint>a/</mountpoint>"),
             " <mount-point> ",
         ),
+        (
+            listener(1, "<mount-point>${{attr.team}}/</mount-point>"),
+            "add <users-without-prefix>",
+        ),
+        (
+            listener(1, "<mount-point>${{username}}/</mount-point>"),
+            "add <users-without-prefix>",
+        ),
         (listener(1, "") + mount_point, "has no effect in this place"),
         (
             listener(
@@ -103,7 +114,7 @@ fn a_policy_that_lets_clients_choose_their_tenant_gets_a_warning() {
         ("use-identity-as-username", false),
     ] {
         let policy = nest("mosquitto-access/policy", &nest(flag, "true"));
-        let xml = format!("<hivemq>{mounted}{policy}</hivemq>");
+        let xml = format!("<hivemq>{mounted}{NOBODY}{policy}</hivemq>");
         let config = Schema::new()
             .with::<MosquittoAccess>()
             .parse(xml.as_bytes(), "c.xml", &|_| None)
