@@ -330,7 +330,7 @@ async fn a_password_works_for_scram_and_is_never_shown() {
         put("users/a%2Fcmd", json!({"password": "x"})).await.1["warnings"][0]
             .as_str()
             .unwrap()
-            .contains("another user")
+            .contains("its own topics")
     );
     let audit = api.json("management/audit-log").await.to_string();
     assert!(

@@ -2,6 +2,7 @@
 
 mod changes;
 mod client_ids;
+mod defaults;
 mod diagnosis;
 mod file_wills;
 mod generated;

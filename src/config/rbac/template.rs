@@ -81,8 +81,8 @@ impl Template {
     /// Returns the filter for one client, or `None` if a value is missing or would widen the
     /// filter.
     ///
-    /// Neither value may contain a wildcard or start a `$` topic. The client chooses its own id, so
-    /// the id must not contain `/` either.
+    /// Neither value may contain a wildcard, start a `$` topic or add a level: the topics of the
+    /// user `a/b` would lie inside those of the user `a`.
     pub fn filter(&self, names: Substitutes<'_>) -> Option<Cow<'_, str>> {
         let pieces = match self {
             Self::Fixed(filter) => return Some(Cow::Borrowed(filter)),
@@ -102,7 +102,12 @@ impl Template {
             if name.is_empty() || name.contains(forbidden) || opens_namespace {
                 return None;
             }
+            let start = filter.len();
             topic_name::push_name(name, &mut filter);
+            // The broker's own topics have the name with its `/` encoded.
+            if filter.get(start..)?.contains('/') {
+                return None;
+            }
         }
         Some(Cow::Owned(filter))
     }
@@ -232,7 +237,7 @@ mod tests {
             ("${{username}}/#", "c", "$expired", None),
             ("x${{clientid}}/#", "$expired", "u", Some("x$expired/#")),
             ("${{clientid}}${{username}}", "c", "$u", Some("c$u")),
-            ("dev/${{username}}/#", "c", "a/b", Some("dev/a/b/#")),
+            ("dev/${{username}}/#", "c", "a/b", None),
             ("dev/${{username}}/#", "c", "+", None),
             ("dev/${{clientid}}", "a%2Fb", "u", Some("dev/a%2Fb")),
             (

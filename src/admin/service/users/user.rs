@@ -23,8 +23,8 @@ const CLIENT_IDS_MAX: usize = 64;
 pub(super) const ATTRIBUTES_MAX: usize = 32;
 
 /// The warning for a name that contains `/`.
-pub(super) const NESTED_NAME: &str = "a name with / lies inside the topics of another user: a permission for devices/${{username}}/# \
-                                      lets the user a use all topics of the user a/b";
+pub(super) const NESTED_NAME: &str = "a permission with ${{username}} allows nothing for a name with /; give such a user a role \
+                                      with its own topics";
 
 /// A password as it was given. It has no `Debug`.
 #[derive(Clone, PartialEq, Eq)]

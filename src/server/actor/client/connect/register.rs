@@ -1,6 +1,7 @@
 //! Registers an authenticated connection with its shard, or refuses it.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use actix::Context;
 
@@ -11,15 +12,19 @@ use crate::actor::findings::{RefusalCause, cause_of_code};
 use crate::actor::mailbox::clock;
 use crate::actor::mailbox::messages::{Grant, Identity};
 use crate::cluster::Cluster;
+use crate::config::rbac::Substitutes;
 use crate::mqtt::ReasonCode;
 use crate::replica::ConnectCommand;
 use crate::replica::command::{TakeOver, WillRecord};
 use crate::session::{Registered, Registration};
 use crate::signal::{ConnectionFacts, TlsNames};
+use crate::telemetry::RateLimited;
 use crate::telemetry::native_metrics::LoginFailure;
 
 use super::registering::{NotRegistered, PendingRegistration, Registering};
 use super::{TOO_MANY_LEVELS, Who, address_text, takeover};
+
+static NESTED_NAME: RateLimited = RateLimited::new(Duration::from_secs(60));
 
 impl Client {
     pub(in crate::actor::client) fn register(&mut self, mut registration: Registration) {
@@ -36,6 +41,7 @@ impl Client {
             Ok(admitted) => admitted,
             Err((code, refused)) => return self.refuse_for_now(&registration, code, refused),
         };
+        self.warn_of_nested_name();
         let node = self.local.node();
         let checks_owner = self.rules().ownership.is_enabled && node.auth_service().is_some();
         if checks_owner && self.principal.user_name().is_none() {
@@ -91,6 +97,24 @@ impl Client {
             client.refresh_permissions();
             client.run_effects(ctx);
         });
+    }
+
+    fn warn_of_nested_name(&self) {
+        let Some(user) = self.principal.user_name().filter(|name| name.contains('/')) else {
+            return;
+        };
+        let names = Substitutes {
+            client_id: "id",
+            user_name: Some(user),
+        };
+        let mut rules = self.principal.rules();
+        if rules.any(|(_, permission)| permission.topic.filter(names).is_none()) {
+            crate::warn_limited!(
+                NESTED_NAME,
+                ?user,
+                "a permission with the user name in its topic allows nothing for a name with /; give the user a role with its own topics"
+            );
+        }
     }
 
     /// Refuses the CONNECT, and returns true, if this node has a reason that does not depend on the
