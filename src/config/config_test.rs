@@ -462,7 +462,13 @@ fn the_shipped_files_without_a_login_refuse_the_web_pages_of_other_sites() {
             .unwrap();
         let listeners = &config.loaded.settings.listeners;
         let options = config.listener_options(&listeners[1].name);
-        assert!(options.allows_origin("http://localhost:5173"), "{name}");
-        assert!(!options.allows_origin("https://example.com"), "{name}");
+        assert!(
+            options.allows_origin("http://localhost:5173", "localhost"),
+            "{name}"
+        );
+        assert!(
+            !options.allows_origin("https://example.com", "localhost"),
+            "{name}"
+        );
     }
 }

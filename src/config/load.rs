@@ -15,9 +15,10 @@ use crate::mosquitto::MosquittoAccess;
 use crate::render::{self, Effective, Masked, Summary};
 use crate::schema::{Context, CustomSection, Schema, View, shape};
 use crate::sections::topic_access::{self, TopicAccess};
-use crate::sections::{listener_options, listeners};
+use crate::sections::{exposure, listener_options, listeners};
 use crate::settings::{
-    HttpListenerKind, ListenerOptions, OnDeniedPublish, SharedSubscriptionSettings, TopicGrammar,
+    HttpListenerKind, ListenerKind, ListenerOptions, OnDeniedPublish, SharedSubscriptionSettings,
+    TopicGrammar,
 };
 use crate::tls::TlsBlock;
 use crate::{ResourceSettings, Settings, declared, extensions, placeholder, sections, text, xml};
@@ -272,7 +273,7 @@ impl Schema {
         let mut summary = Summary::default();
         let elements = listeners::elements(&root);
         let listeners = elements.iter().zip(&settings.listeners);
-        let listener_options: Vec<_> = listeners
+        let mut listener_options: Vec<_> = listeners
             .map(|(view, listener)| listener_options::read(view, &listener.name, &mut summary))
             .collect();
         for (element, read) in self.custom_readers() {
@@ -284,13 +285,27 @@ impl Schema {
         }
         add_queue_settings(&root, &mut custom);
         custom.push(Box::new(sections::rest_api::read(&root, &mut summary)));
-        sections::exposure::check(&root, &settings.security);
+        exposure::check(&root, &settings.security);
         let added_authenticators = sections::authentication::added(&root);
         let has_authenticator =
             !settings.security.authentication.is_off() || !added_authenticators.is_empty();
         let mosquitto = custom
             .iter()
             .find_map(|section| section.downcast_ref::<MosquittoAccess>());
+        for (listener, options) in settings.listeners.iter().zip(&mut listener_options) {
+            let is_websocket = listener.kind != ListenerKind::Tcp;
+            if is_websocket
+                && exposure::needs_no_secret(
+                    &root,
+                    &settings.security,
+                    mosquitto,
+                    listener,
+                    options,
+                )
+            {
+                options.restrict_origins(listener.bind_address);
+            }
+        }
         let verifies = |listener: &str| {
             has_authenticator && !mosquitto.is_some_and(|it| it.accepts_any_name(listener))
         };

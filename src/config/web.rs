@@ -33,6 +33,14 @@ pub fn is_loopback(origin: &str) -> bool {
     })
 }
 
+/// Whether an origin has the host name of a `Host` header. The ports may differ.
+pub(crate) fn has_host(origin: &str, header: &str) -> bool {
+    match (Url::parse(origin), Url::parse(&format!("http://{header}"))) {
+        (Ok(origin), Ok(own)) => origin.host_str() == own.host_str(),
+        _ => false,
+    }
+}
+
 /// The rule for `<allowed-hosts>` in the section of an HTTP service.
 pub fn allowed_hosts_rule(description: &str, if_absent: &str) -> Rule {
     Rule::word("allowed-hosts/host", description)

@@ -185,12 +185,12 @@ async fn a_web_socket_is_opened_only_for_an_allowed_origin_or_none() {
         (Some("http://localhost:3000"), [101, 403, 101]),
         (Some("https://127.0.0.1:8000"), [101, 403, 101]),
         (Some("http://[::1]"), [101, 403, 101]),
-        (Some("https://app.example"), [403, 101, 101]),
-        (Some("https://app.example:443"), [403, 101, 101]),
-        (Some("http://app.example"), [403, 403, 101]),
-        (Some("https://app.example.org"), [403, 403, 101]),
-        (Some("http://localhost.example"), [403, 403, 101]),
-        (Some("null"), [403, 403, 101]),
+        (Some("https://app.example"), [403, 101, 403]),
+        (Some("https://app.example:443"), [403, 101, 403]),
+        (Some("http://app.example"), [403, 403, 403]),
+        (Some("https://app.example.org"), [403, 403, 403]),
+        (Some("http://localhost.example"), [403, 403, 403]),
+        (Some("null"), [403, 403, 403]),
     ] {
         let header = origin
             .map(|origin| format!("Origin: {origin}\r\n"))

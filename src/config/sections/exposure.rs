@@ -3,8 +3,9 @@
 use std::collections::HashMap;
 use std::net::IpAddr;
 
+use crate::mosquitto::MosquittoAccess;
 use crate::schema::{Endpoint, View};
-use crate::settings::SecuritySettings;
+use crate::settings::{ClientAuthentication, ListenerOptions, ListenerSettings, SecuritySettings};
 
 /// Checks the endpoints that the section readers have declared.
 pub(crate) fn check(root: &View<'_>, security: &SecuritySettings) {
@@ -20,6 +21,30 @@ pub(crate) fn check(root: &View<'_>, security: &SecuritySettings) {
             "has no effect, because File RBAC decides on every client; give File RBAC its own <listener-names>, or disable it",
         );
     }
+}
+
+/// Whether a listener can admit a client that sends no password or token. A browser shows its
+/// certificate for the page of any site.
+pub(crate) fn needs_no_secret(
+    root: &View<'_>,
+    security: &SecuritySettings,
+    mosquitto: Option<&MosquittoAccess>,
+    listener: &ListenerSettings,
+    options: &ListenerOptions,
+) -> bool {
+    let authentication = &security.authentication;
+    let has_added = !super::authentication::added(root).is_empty();
+    let has_certificates = options.proxies_authenticate
+        || listener
+            .tls
+            .as_ref()
+            .is_some_and(|tls| tls.client_authentication != ClientAuthentication::None);
+    let mut policies = mosquitto.iter().flat_map(|access| &access.policies);
+    let policy = policies.find(|policy| policy.covers(&listener.name));
+    (authentication.is_off() && !has_added)
+        || (security.allow_anonymous && (has_added || authentication.may_pass()))
+        || (has_certificates && authentication.client_certificate.is_some())
+        || policy.is_some_and(|policy| policy.allow_anonymous || policy.use_identity_as_username)
 }
 
 fn check_ports(root: &View<'_>, endpoints: &[Endpoint]) {

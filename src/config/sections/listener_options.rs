@@ -43,8 +43,22 @@ pub struct ListenerOptions {
     /// The most connections with one prefix in the cluster.
     #[doc(hidden)]
     pub connections_per_mount_point_max: Option<usize>,
-    /// Empty allows all origins.
+    /// If it is empty, `default_origins` applies.
     allowed_origins: Vec<String>,
+    default_origins: DefaultOrigins,
+}
+
+/// The web pages that may connect to a listener without `<allowed-origins>`.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+enum DefaultOrigins {
+    /// Every client needs a password or token, which the page of another site does not have.
+    #[default]
+    All,
+    /// Pages on loopback, and on the host that the client connects to.
+    OwnHost,
+    /// The same, but that host counts only with HTTPS. Another site can make its name resolve to a
+    /// loopback address, but cannot show a certificate there.
+    SecureOwnHost,
 }
 
 impl ListenerOptions {
@@ -54,15 +68,32 @@ impl ListenerOptions {
             .any(|network| network.contains(peer))
     }
 
-    /// Whether a WebSocket upgrade may have this `Origin` header.
-    #[doc(hidden)]
-    pub fn allows_origin(&self, header: &str) -> bool {
+    /// Refuses the pages of other sites by default, because a client needs no password or token.
+    pub(crate) fn restrict_origins(&mut self, bind_address: IpAddr) {
+        self.default_origins = if bind_address.is_loopback() {
+            DefaultOrigins::SecureOwnHost
+        } else {
+            DefaultOrigins::OwnHost
+        };
+    }
+
+    /// Whether a WebSocket upgrade may have this `Origin` header, with this `Host` header.
+    pub fn allows_origin(&self, header: &str, host: &str) -> bool {
+        if self.allowed_origins.is_empty() {
+            let is_own = || web::has_host(header, host);
+            return match self.default_origins {
+                DefaultOrigins::All => true,
+                _ if web::is_loopback(header) => true,
+                DefaultOrigins::OwnHost => is_own(),
+                DefaultOrigins::SecureOwnHost => header.starts_with("https://") && is_own(),
+            };
+        }
         let allows = |entry: &String| match entry.as_str() {
             "*" => true,
             web::LOOPBACK => web::is_loopback(header),
             entry => web::origin(header).is_some_and(|origin| origin.eq_ignore_ascii_case(entry)),
         };
-        self.allowed_origins.is_empty() || self.allowed_origins.iter().any(allows)
+        self.allowed_origins.iter().any(allows)
     }
 }
 
@@ -267,7 +298,7 @@ pub(super) fn rules() -> [Rule; 12] {
             "an origin such as `https://app.example.com`, `loopback` for all pages on `localhost` or a loopback address, or `*`",
         )
         .repeated()
-        .if_absent("all origins")
+        .if_absent("all, if clients need a password or token; otherwise loopback and the listener's own host")
         .each(WEBSOCKET),
         Rule::number(
             "*/ping-interval",

@@ -13,6 +13,7 @@ mod cluster;
 mod elements;
 mod jwt;
 mod listeners;
+mod origins;
 mod protocol;
 mod reports;
 mod tls;

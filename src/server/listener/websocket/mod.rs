@@ -16,7 +16,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio_tungstenite::tungstenite::handshake::server::{ErrorResponse, Request, Response};
 use tokio_tungstenite::tungstenite::http::{
     HeaderValue, StatusCode,
-    header::{ORIGIN, SEC_WEBSOCKET_PROTOCOL},
+    header::{HOST, ORIGIN, SEC_WEBSOCKET_PROTOCOL},
 };
 use tokio_tungstenite::tungstenite::protocol::WebSocketConfig;
 use tokio_tungstenite::{accept_hdr_async_with_config, tungstenite};
@@ -72,7 +72,13 @@ pub(super) async fn upgrade_with<S: AsyncRead + AsyncWrite + Unpin>(
             .get_all(ORIGIN)
             .iter()
             .map(|value| String::from_utf8_lossy(value.as_bytes()));
-        if let Some(origin) = origins.find(|origin| !options.allows_origin(origin)) {
+        let host = request
+            .headers()
+            .get(HOST)
+            .and_then(|host| host.to_str().ok());
+        if let Some(origin) =
+            origins.find(|origin| !options.allows_origin(origin, host.unwrap_or_default()))
+        {
             return Err(refuse_origin(&origin));
         }
         answer(request, response, endpoint)
