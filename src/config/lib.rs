@@ -47,6 +47,7 @@ pub mod text;
 pub mod tls;
 #[doc(hidden)]
 pub mod web;
+pub mod without_permissions;
 mod xml;
 
 use std::path::Path;

@@ -64,7 +64,7 @@ async fn a_column_chooses_the_mount_point() {
     };
     let query = "<password-query>SELECT encode(sha256('password'), 'hex') AS password_hash, true AS is_superuser, team \
                  FROM (VALUES ('ann', 'acme'), ('backend', ''), ('nobody', NULL)) AS users (name, team) \
-                 WHERE name = $1</password-query>";
+                 WHERE name = $1</password-query><without-permissions>NONE</without-permissions>";
     let listener_options = "<mount-point>${{attr.team}}/</mount-point>".to_owned();
     let mut config = Config {
         listener_options,
@@ -83,6 +83,29 @@ async fn a_column_chooses_the_mount_point() {
         code(&node, login("nobody", "password")).await,
         NotAuthorized
     );
+}
+
+#[tokio::test]
+async fn without_a_permissions_query_the_file_must_say_what_a_user_may_do() {
+    let _permit = acquire(Weight::Node);
+    let Some(postgres) = Postgres::ready() else {
+        return;
+    };
+    let query = "<password-query>SELECT encode(sha256('password'), 'hex') WHERE $1 = 'ann'</password-query>";
+    let refusal = Node::new(Config {
+        more: authentication(&postgres, query),
+        ..Config::default()
+    })
+    .refused();
+    assert!(
+        refusal.stderr.contains("add <permissions-query>"),
+        "{refusal:?}"
+    );
+
+    let nothing = format!("{query}<without-permissions>NONE</without-permissions>");
+    let node = node_with(authentication(&postgres, &nothing));
+    let mut ann = Client::connect(node.mqtt(), &login("ann", "password")).await;
+    assert_eq!(ann.subscribe("t", AtLeastOnce).await, NotAuthorized);
 }
 
 #[tokio::test]
@@ -189,7 +212,8 @@ async fn while_the_database_is_down_new_clients_get_0x88_and_logins_resume_after
     let Some(mut postgres) = Postgres::ready() else {
         return;
     };
-    let queries = "<password-query>SELECT hash FROM devices WHERE serial = $1 AND client = $2</password-query><cache-ttl>1</cache-ttl>";
+    let queries = "<password-query>SELECT hash FROM devices WHERE serial = $1 AND client = $2</password-query>\
+                   <without-permissions>ALL</without-permissions><cache-ttl>1</cache-ttl>";
     let node = node_with(authentication(&postgres, queries));
     let device = |client_id: &str| login(SERIAL, "password").named(client_id);
     assert_eq!(code(&node, device("a")).await, ServerUnavailable);

@@ -125,7 +125,8 @@ async fn a_wrong_password_is_named_and_no_password_is_in_any_output() {
     };
     postgres.sql("ALTER ROLE broker PASSWORD 'other'");
     let own = "<password>hunter2@/%</password>";
-    let query = "<password-query>SELECT encode(sha256('of-a-client'), 'hex') WHERE $1 = 'ann'</password-query>";
+    let query = "<password-query>SELECT encode(sha256('of-a-client'), 'hex') WHERE $1 = 'ann'</password-query>\
+                 <without-permissions>ALL</without-permissions>";
     let logins = authentication(&postgres, &format!("{own}{query}"));
     let sinks = section(&postgres.url(), &(sink("t", "t", &[]) + own));
     let more = format!("{sinks}{logins}{}", api::xml(""));

@@ -36,7 +36,8 @@ async fn sink_and_logins_pass_a_silent_host_and_rows_lost_in_a_failover_are_coun
             hosts.join(",")
         )
     };
-    let query = "<password-query>SELECT encode(sha256('password'), 'hex') WHERE $1 = 'car' AND NOT pg_is_in_recovery()</password-query>";
+    let query = "<password-query>SELECT encode(sha256('password'), 'hex') WHERE $1 = 'car' AND NOT pg_is_in_recovery()</password-query>\
+                 <without-permissions>ALL</without-permissions>";
     let node = node_with(
         section(&url("primary"), &sink("t", "t", &[]))
             + &authentication_at(&url("read-write"), query),

@@ -17,7 +17,7 @@ use crate::diagnostic::{ConfigErrors, Diagnostic, Report};
 use crate::limits::CREDENTIALS_SIZE_MAX;
 use crate::schema::{CustomSection, Rule, Section, View};
 use crate::sections::listeners;
-use crate::{read_bounded, text};
+use crate::{read_bounded, text, without_permissions};
 
 /// Parsing stops after this many diagnostics.
 const DIAGNOSTICS_MAX: usize = 20;
@@ -50,6 +50,8 @@ pub struct Policy {
     pub listener_names: Vec<String>,
     pub password_file: Option<PathBuf>,
     pub acl_file: Option<PathBuf>,
+    /// The policy has a login, no ACL file, and not `<without-permissions>ALL`.
+    pub allows_nothing: bool,
     pub allow_anonymous: bool,
     pub use_identity_as_username: bool,
     #[doc(hidden)]
@@ -173,7 +175,8 @@ impl CustomSection for MosquittoAccess {
                 "policy/acl-file",
                 "An ACL file with `user`, `topic` and `pattern` lines.",
             )
-            .if_absent("all topics are allowed"),
+            .if_absent("`without-permissions` applies; a policy with no login allows all topics"),
+            without_permissions::rule("policy/without-permissions", "without `acl-file`"),
             Rule::flag(
                 "policy/allow-anonymous",
                 false,
@@ -228,6 +231,9 @@ impl CustomSection for MosquittoAccess {
         let mut policies: Vec<Policy> = Vec::new();
         for view in element.all("policy") {
             let names = view.all("listener-name");
+            let must_choose = view.at("password-file").exists()
+                || view.flag("use-identity-as-username")
+                || view.at("without-permissions").exists();
             let policy = Policy {
                 listener_names: names
                     .iter()
@@ -236,6 +242,9 @@ impl CustomSection for MosquittoAccess {
                     .collect(),
                 password_file: view.at("password-file").file(),
                 acl_file: view.at("acl-file").file(),
+                allows_nothing: must_choose
+                    && !view.at("acl-file").exists()
+                    && !without_permissions::allows_all(&view, "add <acl-file>"),
                 allow_anonymous: view.flag("allow-anonymous"),
                 use_identity_as_username: view.flag("use-identity-as-username"),
                 use_username_as_clientid: view.flag("use-username-as-clientid"),

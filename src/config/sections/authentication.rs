@@ -13,6 +13,7 @@ use crate::rbac::{self, FOLDER, FileRbacSettings, PASSWORD_TYPES};
 use crate::render::{Effective, Summary, word};
 use crate::schema::{Rule, Section, View, path};
 use crate::settings::{ClientAuthentication, ListenerSettings, Settings};
+use crate::without_permissions;
 
 /// The configured authenticators.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -21,6 +22,8 @@ pub struct AuthenticationSettings {
     pub file_rbac: Option<FileRbacSettings>,
     /// Authenticates a client as the user that its certificate names.
     pub client_certificate: Option<CertificateName>,
+    /// Whether that user may do everything on a node without built-in users and File RBAC.
+    pub certificate_allows_all: bool,
     pub jwt: Option<JwtSettings>,
 }
 
@@ -96,7 +99,7 @@ pub(super) fn section() -> Section {
             "authentication/client-certificate/enabled",
             true,
             "If `<client-certificate>` is present, authenticates a client as the user that its verified certificate names. The client gets that \
-             user's permissions, or all permissions without built-in users and File RBAC.",
+             user's permissions.",
         ),
         Rule::choice(
             "authentication/client-certificate/user-name",
@@ -110,6 +113,12 @@ pub(super) fn section() -> Section {
                 &s.security.authentication.client_certificate?,
             ))
         }),
+        without_permissions::rule(
+            "authentication/client-certificate/without-permissions",
+            "without built-in users and File RBAC",
+        )
+        .per_node()
+        .prints_if(|s| s.security.authentication.certificate_allows_all.then_some("ALL")),
     ];
     let intro = "Which clients may connect. Permissions come from the [File RBAC files](#file-rbac-credentialsxml) and from tokens. See \
                  [authentication.md](authentication.md) and [access.md](access.md).";
@@ -167,13 +176,15 @@ pub(super) fn read(
     let element = authentication.at("file-rbac");
     let file_rbac = folder(&element)
         .map(|folder| file_rbac(&element, &folder, client_certificate.is_some(), listeners));
-    let jwt = jwt::read(
-        &authentication.at("jwt"),
-        file_rbac.is_some() || is_enabled(authentication, "built-in"),
-    );
+    let has_users = file_rbac.is_some() || is_enabled(authentication, "built-in");
+    let certificate_allows_all = client_certificate.is_some()
+        && !has_users
+        && without_permissions::allows_all(&certificate, "add <built-in/> to <authentication>");
+    let jwt = jwt::read(&authentication.at("jwt"), has_users);
     AuthenticationSettings {
         file_rbac,
         client_certificate,
+        certificate_allows_all,
         jwt,
     }
 }
@@ -190,7 +201,7 @@ fn is_enabled(parent: &View<'_>, relative: &str) -> bool {
 }
 
 /// Returns `<http><authorize>`, if it is in effect.
-pub(super) fn authorize<'a>(root: &View<'a>) -> Option<View<'a>> {
+pub(crate) fn authorize<'a>(root: &View<'a>) -> Option<View<'a>> {
     custom(
         &custom(root, "security/authentication/http").filter(|http| http.flag("enabled"))?,
         "authorize",

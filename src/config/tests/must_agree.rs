@@ -70,7 +70,8 @@ fn other_values_are_reported_as_released_and_per_node_settings_are_not() {
     let mut found = pairs(
         "<mqtt><keep-alive><policy>emqx</policy></keep-alive><server-reference><reference>b</reference></server-reference></mqtt>\
          <security><allow-anonymous><enabled>true</enabled></allow-anonymous>\
-         <authentication><client-certificate/><jwt><secret>0123456789abcdef0123456789abcdef</secret><audience>a</audience></jwt></authentication>\
+         <authentication><client-certificate><without-permissions>ALL</without-permissions></client-certificate>\
+         <jwt><secret>0123456789abcdef0123456789abcdef</secret><audience>a</audience></jwt></authentication>\
          <unstable-clients><ban><enabled>true</enabled></ban></unstable-clients></security>\
          <restrictions><max-connections>5</max-connections>\
          <prevented-messages><inbound><topic-filter>a</topic-filter></inbound></prevented-messages></restrictions>",

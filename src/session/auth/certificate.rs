@@ -53,14 +53,19 @@ pub fn revocation_keys(digests: &str) -> impl Iterator<Item = (&'static str, &st
 /// Method, or sends a password that File RBAC can check.
 pub struct ClientCertificate {
     name: CertificateName,
-    /// The source of the user's roles, on every listener. Without it, a certificate allows
-    /// everything.
+    /// The source of the user's roles, on every listener.
     rbac: Option<FileRbac>,
+    /// Without `rbac`, a certificate allows everything or nothing.
+    allows_all: bool,
 }
 
 impl ClientCertificate {
-    pub fn new(name: CertificateName, rbac: Option<FileRbac>) -> Self {
-        Self { name, rbac }
+    pub fn new(name: CertificateName, rbac: Option<FileRbac>, allows_all: bool) -> Self {
+        Self {
+            name,
+            rbac,
+            allows_all,
+        }
     }
 
     fn user<'a>(&self, names: &'a CertificateNames) -> Option<&'a bytestring::ByteString> {
@@ -97,7 +102,12 @@ impl Authenticator for ClientCertificate {
         // `listener-names` only selects the listeners that require a password. Roles apply on the
         // other listeners too.
         let Some(rbac) = &self.rbac else {
-            return Answer::accept(Principal::unlimited(user.clone()), None);
+            let principal = if self.allows_all {
+                Principal::unlimited(user.clone())
+            } else {
+                Principal::with_roles(user.clone(), request.client_id.clone(), Arc::default())
+            };
+            return Answer::accept(principal, None);
         };
         if let Some(refusal) = check_names(&request.client_id, user) {
             return Answer::Decided(Verdict::Refuse(refusal));

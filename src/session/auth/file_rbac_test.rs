@@ -292,7 +292,7 @@ fn a_certificate_stands_for_the_user_it_names() {
         for (request, by_common_name, by_alternative_name) in &table {
             let by = |name| {
                 outcome(
-                    &ClientCertificate::new(name, Some(rbac(settings.clone()))),
+                    &ClientCertificate::new(name, Some(rbac(settings.clone())), false),
                     request,
                 )
             };
@@ -308,7 +308,17 @@ fn a_certificate_stands_for_the_user_it_names() {
             );
         }
     }
-    let alone = ClientCertificate::new(CertificateName::CommonName, None);
+    for allows_all in [false, true] {
+        let alone = ClientCertificate::new(CertificateName::CommonName, None, allows_all);
+        let request = with(bare(), names(Some("anybody"), None));
+        let Answer::Decided(Verdict::Accept { principal, .. }) =
+            alone.begin(&request, &String::new)
+        else {
+            panic!("refused");
+        };
+        assert_eq!(principal.may_receive("t"), allows_all);
+    }
+    let alone = ClientCertificate::new(CertificateName::CommonName, None, true);
     assert_eq!(
         outcome(&alone, &with(bare(), names(Some("anybody"), None))),
         ok("anybody")

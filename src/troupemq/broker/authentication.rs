@@ -254,7 +254,11 @@ fn build_chain(
         links.push(Box::new(jwt.clone()));
     }
     if let Some(name) = settings.client_certificate {
-        links.push(Box::new(ClientCertificate::new(name, rbac.cloned())));
+        links.push(Box::new(ClientCertificate::new(
+            name,
+            rbac.cloned(),
+            settings.certificate_allows_all,
+        )));
     }
     if let (Some((iterations, replica)), Some(rbac)) = (built_in, rbac) {
         let is_password_optional = jwt.is_some() || settings.client_certificate.is_some();

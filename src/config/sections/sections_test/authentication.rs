@@ -126,12 +126,38 @@ fn an_authenticator_makes_a_listener_that_others_reach_a_safe_one() {
     assert_eq!(warnings(&open("")), Ok(1), "there is no such listener");
 }
 
+const ALL: &str = "<without-permissions>ALL</without-permissions>";
+
+#[test]
+fn a_login_without_a_source_of_permissions_must_choose_all_or_none() {
+    let parse = |xml: &str| {
+        let schema = Schema::new().with::<crate::mosquitto::MosquittoAccess>();
+        schema.parse(file(xml).as_bytes(), "c.xml", &|_| None)
+    };
+    let certificate = |inside: &str| nest("security/authentication/client-certificate", inside);
+    let policy = |inside: &str| {
+        let identity = "<use-identity-as-username>true</use-identity-as-username>";
+        nest("mosquitto-access/policy", &format!("{identity}{inside}"))
+    };
+    for xml in [certificate(""), policy("")] {
+        let errors = parse(&xml).unwrap_err().to_string();
+        assert!(errors.contains(ALL), "{errors}");
+    }
+    for (inside, allows_all) in [(ALL.to_owned(), true), (ALL.replace("ALL", "NONE"), false)] {
+        let config = parse(&(certificate(&inside) + &policy(&inside))).unwrap();
+        let authentication = &config.loaded.settings.security.authentication;
+        assert_eq!(authentication.certificate_allows_all, allows_all);
+        let access: &crate::mosquitto::MosquittoAccess = config.section().unwrap();
+        assert_eq!(access.policies[0].allows_nothing, !allows_all);
+    }
+}
+
 #[test]
 fn certificates_identify_users_if_configured() {
     let outcome = |inside: &str| {
         check_text(&file(&nest(
             "security/authentication/client-certificate",
-            inside,
+            &format!("{inside}{ALL}"),
         )))
     };
     let name = |inside: &str| {
@@ -168,7 +194,7 @@ fn certificates_identify_users_if_configured() {
     assert_eq!(outcome("<user-name>SERIAL</user-name>").errors.len(), 1);
     let rendered = render(&settings(&nest(
         "security/authentication/client-certificate",
-        "",
+        ALL,
     )));
     assert!(
         rendered.contains("authentication/client-certificate/user-name"),

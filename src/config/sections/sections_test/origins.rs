@@ -26,7 +26,9 @@ fn only_a_listener_that_needs_a_password_or_token_allows_other_sites() {
                  <authenticate-clients>true</authenticate-clients></trusted-proxies>";
     let certificate = nest(
         "security/authentication",
-        &format!("{JWT}<client-certificate></client-certificate>"),
+        &format!(
+            "{JWT}<client-certificate><without-permissions>ALL</without-permissions></client-certificate>"
+        ),
     );
     for (inside, more, is_allowed) in [
         ("", String::new(), false),

@@ -113,7 +113,10 @@ fn a_policy_that_lets_clients_choose_their_tenant_gets_a_warning() {
         ("allow-anonymous", true),
         ("use-identity-as-username", false),
     ] {
-        let policy = nest("mosquitto-access/policy", &nest(flag, "true"));
+        let policy = nest(
+            "mosquitto-access/policy",
+            &(nest(flag, "true") + &nest("without-permissions", "ALL")),
+        );
         let xml = format!("<hivemq>{mounted}{NOBODY}{policy}</hivemq>");
         let config = Schema::new()
             .with::<MosquittoAccess>()

@@ -286,6 +286,6 @@ impl Backend for Queries {
     }
 
     fn is_unrestricted_by_default(&self) -> bool {
-        self.settings.permissions_query.is_none()
+        self.settings.allows_all
     }
 }

@@ -2,7 +2,7 @@
 
 use std::num::NonZeroU32;
 
-use troupemq_config::{CustomSection, Rule, Section, View};
+use troupemq_config::{CustomSection, Rule, Section, View, without_permissions};
 use troupemq_session::auth::foreign_hash::{DIGESTS, ITERATIONS_MAX, Pbkdf2};
 
 use crate::postgresql::server::{self, Server};
@@ -16,6 +16,8 @@ pub struct PostgresAuthSettings {
     pub(super) server: Option<Server>,
     pub(super) password_query: String,
     pub(super) permissions_query: Option<String>,
+    /// There is no permissions query, and each user may do everything.
+    pub(super) allows_all: bool,
     pub(super) pbkdf2: Pbkdf2,
     pub(super) limits: LoginLimits,
 }
@@ -55,7 +57,8 @@ impl CustomSection for PostgresAuthSettings {
                 "permissions-query",
                 "Returns one row for each permission. It has the same parameters.",
             )
-            .if_absent("each user may do everything"),
+            .if_absent("`without-permissions`"),
+            without_permissions::rule("without-permissions", "without `permissions-query`, unless it is a superuser"),
             Rule::choice(
                 "pbkdf2-digest",
                 DIGESTS,
@@ -119,6 +122,9 @@ impl CustomSection for PostgresAuthSettings {
         Self {
             server: is_enabled.then(|| server::read(section)).flatten(),
             password_query: password_query.content().unwrap_or_default().to_owned(),
+            allows_all: is_enabled
+                && !permissions_query.exists()
+                && without_permissions::allows_all(section, "add <permissions-query>"),
             permissions_query: permissions_query.content().map(str::to_owned),
             pbkdf2: Pbkdf2 {
                 algorithm: *section.choice("pbkdf2-digest", DIGESTS),

@@ -84,8 +84,9 @@ impl MosquittoPolicy {
             policy: self.clone(),
             hash,
         });
+        let roles = self.0.policy.allows_nothing.then(Arc::default);
         Answer::accept(
-            Principal::new(user_name, client_id, None)
+            Principal::new(user_name, client_id, roles)
                 .with_acl(grant)
                 .with_login(login)
                 .imposing_client_id(imposes_id),

@@ -61,6 +61,12 @@ impl Policy {
         );
         xml.set_some("password-file", self.password_file.as_ref());
         xml.set_some("acl-file", self.acl_file.as_ref());
+        // Without an ACL file, Mosquitto allows every topic.
+        let has_login = self.password_file.is_some() || self.use_identity;
+        xml.set_some(
+            "without-permissions",
+            (has_login && self.acl_file.is_none()).then_some("ALL"),
+        );
         xml.set("allow-anonymous", self.allow_anonymous.unwrap_or_default());
         xml.set_some(
             "use-identity-as-username",
