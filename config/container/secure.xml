@@ -26,10 +26,6 @@
                 <enabled>true</enabled>
             </built-in>
         </authentication>
-        <!-- No user can take the session of another. -->
-        <session-ownership>
-            <enabled>true</enabled>
-        </session-ownership>
     </security>
 
     <rest-api>

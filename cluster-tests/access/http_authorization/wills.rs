@@ -52,7 +52,12 @@ async fn the_service_is_asked_once_more_and_its_outage_loses_no_will() {
 async fn a_will_that_awaits_its_check_delays_only_the_messages_of_its_client() {
     let _permit = acquire(Weight::Node);
     let backend = Backend::start().await;
-    let node = backend.node(LONG_TIMEOUT);
+    let mut config = Config {
+        more: backend.sections("", LONG_TIMEOUT),
+        ..Config::default()
+    };
+    crate::access::users::share_sessions(&mut config);
+    let node = Node::ready(config);
     let mut watcher = watcher(&node).await;
     let _first = Client::connect(node.mqtt(), &user("ann").will("allow/state", "offline", 0)).await;
     backend.topics.hold(true);

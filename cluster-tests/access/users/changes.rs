@@ -188,7 +188,7 @@ async fn a_narrowed_role_leaves_a_client_with_many_subscriptions_connected() {
 #[tokio::test]
 async fn a_delayed_will_ends_with_its_user_or_its_permission() {
     let _permit = acquire(Weight::Node);
-    let (node, api) = node(|_| {});
+    let (node, api) = node(super::share_sessions);
     for role in ["device", "narrowed"] {
         put_role(&api, role, &["#"]).await;
     }

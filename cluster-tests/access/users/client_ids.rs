@@ -75,9 +75,6 @@ async fn a_session_belongs_to_its_user_on_every_node() {
                 "<jwt><secret>{SECRET}</secret><allow-any-audience>true</allow-any-audience></jwt>"
             ),
         );
-        config.more = config
-            .more
-            .replace("<security>", "<security><session-ownership/>");
     });
     let api = Api::of(&trio.nodes[0]);
     put_role(&api, "device", &["#", "$client-events/#"]).await;

@@ -1,9 +1,9 @@
 //! Without any setting, no user reaches the topics or the session of another.
 
 use troupemq_mqtt::QoS::AtLeastOnce;
-use troupemq_mqtt::ReasonCode::{GrantedQoS1, NotAuthorized};
+use troupemq_mqtt::ReasonCode::{GrantedQoS1, NotAuthorized, Success};
 
-use super::{login, node, put_role, put_user};
+use super::{connack, login, node, put_role, put_user, share_sessions};
 use crate::harness::client::Client;
 use crate::harness::permit::{Weight, acquire};
 use crate::harness::{SOON, wait};
@@ -25,4 +25,39 @@ async fn a_name_with_a_slash_gets_no_topics_inside_those_of_another_user() {
             .contains("a role with its own topics")
             .then_some(())
     });
+}
+
+#[tokio::test]
+async fn a_user_can_end_the_session_of_another_only_if_ownership_is_off() {
+    let _permit = acquire(Weight::Node);
+    for (is_off, expected) in [(false, NotAuthorized), (true, Success)] {
+        let (node, api) = node(|config| {
+            if is_off {
+                share_sessions(config);
+            }
+        });
+        put_role(&api, "all", &["#"]).await;
+        for user in ["backend", "lamp"] {
+            put_user(&api, user, "all").await;
+        }
+        let backend = login("backend").persistent();
+        Client::connect(node.mqtt(), &backend)
+            .await
+            .disconnect()
+            .await;
+        assert_eq!(
+            connack(node.mqtt(), &login("lamp").named("backend")).await,
+            expected
+        );
+        if !is_off {
+            assert!(
+                Client::connect(node.mqtt(), &backend)
+                    .await
+                    .session_present()
+            );
+            wait::until("the remedy is logged", SOON, || {
+                node.stderr().contains("<session-ownership>").then_some(())
+            });
+        }
+    }
 }

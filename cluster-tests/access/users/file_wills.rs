@@ -66,7 +66,9 @@ async fn a_delayed_will_ends_with_its_user_or_permission_in_the_files_of_mosquit
         acl.display()
     );
     only_the_allowed_will_is_published(
-        &format!("<mosquitto-access><policy>{files}</policy></mosquitto-access>"),
+        &format!(
+            "<security></security><mosquitto-access><policy>{files}</policy></mosquitto-access>"
+        ),
         change,
     )
     .await;
@@ -82,6 +84,7 @@ async fn only_the_allowed_will_is_published(access: &str, change_files: impl FnO
         more,
         ..Config::default()
     });
+    super::share_sessions(&mut node.config);
     node.log = Some("info");
     node.start();
     let api = Api::of(&node);

@@ -45,6 +45,12 @@ pub fn allow_without_prefix(config: &mut Config, users: &[&str]) {
     config.more = config.more.replace("</security>", &list);
 }
 
+/// Lets a user take the session of another, on a node whose `config` has `<security>`.
+pub fn share_sessions(config: &mut Config) {
+    let off = "<session-ownership><enabled>false</enabled></session-ownership></security>";
+    config.more = config.more.replace("</security>", off);
+}
+
 fn enable(config: &mut Config) {
     enable_with(config, "");
 }

@@ -52,6 +52,7 @@ fn start(has_built_in: bool) -> (Node, Rbac) {
     if !has_built_in {
         config.more = config.more.replace("<built-in/>", "");
     }
+    super::share_sessions(&mut config);
     kubemq::enable(&mut config, "", "");
     (Node::ready(config), files)
 }

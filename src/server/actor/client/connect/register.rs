@@ -24,6 +24,7 @@ use crate::telemetry::native_metrics::LoginFailure;
 use super::registering::{NotRegistered, PendingRegistration, Registering};
 use super::{TOO_MANY_LEVELS, Who, address_text, takeover};
 
+static OTHER_OWNER: RateLimited = RateLimited::new(Duration::from_secs(60));
 static NESTED_NAME: RateLimited = RateLimited::new(Duration::from_secs(60));
 
 impl Client {
@@ -321,6 +322,12 @@ impl Client {
                     .handle_registered(Ok(registered), self.now, &mut self.effects)
             }
             Err(NotRegistered::Refused(ReasonCode::NotAuthorized)) => {
+                crate::warn_limited!(
+                    OTHER_OWNER,
+                    client = ?identity.client(),
+                    "refused a client whose ID has a session of another user; delete that session, or add \
+                     <session-ownership><enabled>false</enabled></session-ownership> to <security>"
+                );
                 let refused = Refused::new(RefusalCause::ForeignSession, FOREIGN_SESSION);
                 self.refuse(
                     Who::user(identity.client(), identity.facts.username.as_deref()),
