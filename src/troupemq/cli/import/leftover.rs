@@ -122,7 +122,7 @@ const REASONS: &[(&[&str], &str)] = &[
     ),
     (
         &["allow_duplicate_messages"],
-        "overlapping subscriptions get a message once, with their highest QoS",
+        "overlapping subscriptions get a message once, with their highest QoS, unless their Subscription Identifiers differ",
     ),
     (&["auto_id_prefix"], "assigned client IDs start with tmq_"),
     (
