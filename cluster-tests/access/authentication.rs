@@ -243,10 +243,14 @@ async fn a_client_is_limited_to_the_permissions_of_its_role() {
                 "{qos:?}"
             );
             let acknowledged = packet.and_then(|id| client.session.acknowledged.remove(&id));
-            let told = version.is_v5() && qos != QoS::AtMostOnce;
+            let code = if version.is_v5() {
+                ReasonCode::NotAuthorized
+            } else {
+                ReasonCode::Success
+            };
             assert_eq!(
                 acknowledged,
-                told.then_some(ReasonCode::NotAuthorized),
+                (qos != QoS::AtMostOnce).then_some(code),
                 "{qos:?}"
             );
         }

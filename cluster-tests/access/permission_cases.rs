@@ -97,11 +97,12 @@ async fn a_permission_for_a_literal_topic_is_for_no_other() {
                 "{version:?} {topic}"
             );
             let told = client.session.acknowledged.remove(&id);
-            assert_eq!(
-                told,
-                version.is_v5().then_some(ReasonCode::NotAuthorized),
-                "{version:?} {topic}"
-            );
+            let code = if version.is_v5() {
+                ReasonCode::NotAuthorized
+            } else {
+                ReasonCode::Success
+            };
+            assert_eq!(told, Some(code), "{version:?} {topic}");
         }
     }
     watcher.nothing().await;

@@ -7,6 +7,7 @@ use troupemq_mqtt::packet::{
 };
 use troupemq_mqtt::{Packet, ProtocolVersion, QoS, ReasonCode};
 
+use crate::admin::rest::api::{self, Api};
 use crate::harness::client::{Client, ConnectError, Gone, Options, publish};
 use crate::harness::config::Config;
 use crate::harness::node::Node;
@@ -49,7 +50,7 @@ fn start(files: &Rbac) -> Node {
         role("all", all)
     ));
     Node::ready(Config {
-        more: format!("<security>{}</security>", files.element()),
+        more: format!("<security>{}</security>{}", files.element(), api::xml("")),
         ..Config::default()
     })
 }
@@ -188,7 +189,8 @@ async fn a_publish_that_is_denied_is_reported_by_its_acknowledgement_and_by_disc
                 ..publish(topic, b"x", qos)
             };
             let v5 = |code| if version.is_v5() { code } else { None };
-            let acknowledged = if qos == QoS::AtMostOnce { None } else { denied };
+            let code = v5(denied).unwrap_or(ReasonCode::Success);
+            let acknowledged = (qos != QoS::AtMostOnce).then_some(code);
             if allowed {
                 client.try_publish(packet).await.expect("acknowledged");
                 client.ping().await;
@@ -197,11 +199,39 @@ async fn a_publish_that_is_denied_is_reported_by_its_acknowledgement_and_by_disc
             let ended = ending(&mut client, packet).await;
             assert_eq!(
                 ended,
-                (v5(acknowledged), v5(denied)),
+                (acknowledged, v5(denied)),
                 "{version:?} {topic} {qos:?} {retain}"
             );
         }
     }
+}
+
+/// The client repeats its unacknowledged messages on each connection, as libraries do.
+#[tokio::test]
+async fn an_mqtt_3_device_gets_past_a_denied_message() {
+    let _permit = acquire(Weight::Node);
+    let files = files();
+    let node = start(&files);
+    let mut watcher =
+        Client::subscribed(node.mqtt(), &user(ProtocolVersion::V5, "all"), &["#"]).await;
+    let options = user(ProtocolVersion::V3_1_1, "some").persistent();
+    for qos in [QoS::AtLeastOnce, QoS::ExactlyOnce] {
+        let mut device = Client::connect(node.mqtt(), &options).await;
+        let denied = publish("payroll", b"denied", qos);
+        device.start_publish(denied).await.expect("sent");
+        assert_eq!(device.closed().await, None);
+        let Ok(mut device) = Client::try_resume(node.mqtt(), &options, device.into_session()).await
+        else {
+            panic!("the device cannot resume its session");
+        };
+        device.publish("own/reading", b"21.5", qos).await;
+        assert_eq!(watcher.line().await, "own/reading 21.5");
+        device.disconnect().await;
+    }
+    let refused = r#"troupemq_publishes_refused_total{reason="not-authorized"}"#;
+    assert_eq!(node.metric(refused), 2.0);
+    let why = Api::of(&node).command(&["client", "why", "some"]);
+    assert!(why.contains("payroll"), "{why}");
 }
 
 #[tokio::test]

@@ -376,10 +376,8 @@ impl Connected {
 
     fn deny_publish(&mut self, topic: &str) -> Verdict {
         let code = ReasonCode::NotAuthorized;
-        // MQTT 3 cannot report a denial without closing the connection.
-        if self.survives_denial(topic)
-            && (self.is_fatal_denial(code) || !self.peer.protocol.is_v5())
-        {
+        // With its code, the denial would end the connection.
+        if self.survives_denial(topic) && self.is_fatal_denial(code) {
             self.inbound.refusal = Some(PublishRefusal::NotAuthorized);
             return Verdict::Known(ReasonCode::NoMatchingSubscribers);
         }
@@ -400,8 +398,14 @@ impl Connected {
     /// Stops input after a verdict that will end the connection, so that no later message is
     /// routed.
     fn note_verdict(&mut self, code: ReasonCode) {
-        self.inbound.has_fatal_verdict |=
-            self.is_fatal_denial(code) || (code.is_error() && !self.peer.protocol.is_v5());
+        self.inbound.has_fatal_verdict |= self.is_fatal_denial(code) || self.withholds_ack(code);
+    }
+
+    /// Whether the connection ends without the acknowledgement, so that the client sends the message
+    /// again. MQTT 3 has no other way to refuse it. A denial is acknowledged [MQTT-3.3.5-2], because
+    /// the client would repeat the message first on every connection, and never get past it.
+    fn withholds_ack(&self, code: ReasonCode) -> bool {
+        !self.peer.protocol.is_v5() && code.is_error() && code != ReasonCode::NotAuthorized
     }
 
     /// Whether the code is a denial that ends the connection. KubeMQ and Mosquitto only refuse the
@@ -447,9 +451,8 @@ impl Connected {
     /// Sends the acknowledgements that are ready, in order [MQTT-4.6.0-2] [MQTT-4.6.0-3].
     fn send_ready_acks(&mut self, out: &mut Vec<Effect>) -> Result<(), Violation> {
         while let Some((packet_id, kind, code)) = self.inbound.pop() {
-            if code.is_error() && !self.peer.protocol.is_v5() {
-                // MQTT 3 has no negative acknowledgement, and later ones must not overtake this
-                // one.
+            if self.withholds_ack(code) {
+                // Later acknowledgements must not overtake this one.
                 self.inbound.acks.clear();
                 return Err(Violation::Refused(code));
             }
@@ -475,7 +478,7 @@ impl Connected {
     }
 
     fn pubrec_sent(&mut self, packet_id: PacketId, code: ReasonCode, out: &mut Vec<Effect>) {
-        if code.is_error() {
+        if code.is_error() && self.peer.protocol.is_v5() {
             // [MQTT-4.3.3-9]: the identifier is free for a new message.
             self.finish_exchange(packet_id);
             return;
@@ -483,6 +486,8 @@ impl Connected {
         let Some(exchange) = self.inbound.exchange(packet_id) else {
             return;
         };
+        // An MQTT 3 client completes the exchange of a denied message, which no shard has.
+        exchange.stored &= !code.is_error();
         assert!(
             matches!(exchange.step, Step::AwaitVerdict { .. }),
             "an exchange advances only after its first PUBREC"

@@ -380,18 +380,17 @@ fn a_publish_that_is_not_authorized_is_reported_and_ends_the_connection() {
         (Q1, Some("PUBACK 1 87")),
         (Q2, Some("PUBREC 1 87")),
     ] {
-        let mut rig = Rig::of(V5);
-        rig.publish(publish("t", qos, if qos == Q0 { 0 } else { 1 }));
-        let want: Vec<_> = ack
-            .map(str::to_owned)
-            .into_iter()
-            .chain(ended_by_server(V5, code))
-            .collect();
-        assert_eq!(briefs(&rig.published(1, code)), want);
-
-        let mut rig = Rig::of(V3);
-        rig.publish(publish("t", qos, if qos == Q0 { 0 } else { 1 }));
-        assert_eq!(briefs(&rig.published(1, code)), ended_by_server(V3, code));
+        // The codec of MQTT 3 omits the code.
+        for version in [V5, V3] {
+            let mut rig = Rig::of(version);
+            rig.publish(publish("t", qos, if qos == Q0 { 0 } else { 1 }));
+            let want: Vec<_> = ack
+                .map(str::to_owned)
+                .into_iter()
+                .chain(ended_by_server(version, code))
+                .collect();
+            assert_eq!(briefs(&rig.published(1, code)), want);
+        }
     }
     assert!(Rig::of(V5).published(1, code).is_empty(), "never asked");
 }

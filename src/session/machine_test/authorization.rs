@@ -346,7 +346,7 @@ fn a_will_is_asked_about_before_the_registration() {
 
 #[test]
 fn with_refuse_a_denied_message_or_will_leaves_the_connection_open() {
-    for (version, code) in [(V5, "87"), (V3, "10")] {
+    for version in [V5, V3] {
         let mut rig = Rig::new(settings());
         rig.machine = rig.machine.refusing_denied_publishes(true);
         let nothing = Principal::with_roles("u".into(), "c".into(), Arc::default());
@@ -362,11 +362,11 @@ fn with_refuse_a_denied_message_or_will_leaves_the_connection_open() {
         assert!(rig.publish(publish("t", Q0, 0)).is_empty());
         assert_eq!(
             briefs(&rig.publish(publish("t", Q1, 1))),
-            [format!("PUBACK 1 {code}")]
+            ["PUBACK 1 87"]
         );
         assert_eq!(
             briefs(&rig.publish(publish("t", Q2, 2))),
-            [format!("PUBREC 2 {code}")]
+            ["PUBREC 2 87"]
         );
         assert!(rig.machine.wants_input());
         assert_eq!(rig.machine.take_reports().unwrap().denials.len(), 4);
