@@ -141,12 +141,7 @@ async fn each_publish_and_filter_gets_its_documented_code() {
         assert_eq!(me.subscribe(filter, qos).await.byte(), code, "{filter}");
     }
 
-    // Neither a retained message nor a request over MQTT 3.1.1 goes anywhere, and the connection
-    // stays.
-    assert_eq!(
-        me.publish_retained("events/x", b"kept", QOS1).await,
-        ReasonCode::Success
-    );
+    // A request over MQTT 3.1.1 goes nowhere, and the connection stays.
     let mut old = Client::connect(grammar_address(&node), &Options::v3("old")).await;
     for topic in ["commands/x", "events//x"] {
         assert_eq!(old.publish(topic, b"x", QOS1).await, ReasonCode::Success);
@@ -184,7 +179,6 @@ async fn each_publish_and_filter_gets_its_documented_code() {
     });
     for line in [
         "publish.error client_id=\"me\"",
-        "retain not supported",
         "require MQTT 5",
         "subscription.error",
         "auth.success",
@@ -647,4 +641,33 @@ async fn permissions_apply_to_the_canonical_topic_and_follow_the_file() {
         (subscriptions() == Some(1)).then_some(())
     });
     ann.ping().await;
+}
+
+#[tokio::test]
+async fn a_message_with_retain_is_delivered_and_not_retained() {
+    let _permit = acquire(Weight::Node);
+    let mut config = Config::default();
+    enable(&mut config, "", "");
+    let node = Node::ready(config);
+    let address = grammar_address(&node);
+    let mut reader = Client::connect(address, &Options::v5("reader")).await;
+    for filter in ["events/x", "store/x", "$share/g/queues/x"] {
+        reader.subscribe(filter, QOS1).await;
+    }
+    for options in [Options::v3("old").persistent(), Options::v5("new")] {
+        let mut publisher = Client::connect(address, &options).await;
+        for topic in ["events/x", "store/x", "queues/x"] {
+            for qos in [QOS0, QOS1, QOS2] {
+                let code = publisher.publish_retained(topic, b"state", qos).await;
+                assert_eq!(code, ReasonCode::Success);
+                let message = reader.message().await;
+                assert_eq!(
+                    (&*message.topic, &message.payload[..], message.retain),
+                    (topic, &b"state"[..], false)
+                );
+            }
+        }
+    }
+    let mut late = Client::subscribed(node.mqtt(), &Options::v5("late"), &["#"]).await;
+    late.nothing().await;
 }

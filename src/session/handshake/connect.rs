@@ -147,18 +147,20 @@ pub(crate) fn apply_grammar(grammar: Grammar, connect: &mut Connect) -> Result<(
     };
     let publication = Publication {
         topic: &will.topic,
-        retain: will.retain,
         response_topic: will.properties.response_topic.as_deref(),
         user_properties: &will.properties.user_properties,
     };
     if !topic_name::is_valid(&will.topic) {
         return Err(Violation::WillTopicInvalid);
     }
+    // [MQTT-3.2.2-13]
+    if will.retain {
+        return Err(Violation::WillRetainNotSupported);
+    }
     match grammar.publish(publication, &connect.client_id, connect.protocol) {
         Ok(Destination::Channel(_, topic)) => will.topic = topic,
         // Nobody could receive these.
         Ok(Destination::Reply) | Err(Refusal::RpcNeedsV5) => connect.will = None,
-        Err(Refusal::Retain) => return Err(Violation::WillRetainNotSupported),
         Err(refusal) => return Err(Violation::WillGrammar(refusal)),
     }
     Ok(())

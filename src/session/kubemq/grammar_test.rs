@@ -33,7 +33,6 @@ fn outcome(result: Result<Destination, Refusal>) -> String {
 fn publish(grammar: Grammar, topic: &str, response_topic: Option<&str>) -> String {
     let message = Publication {
         topic: &topic.into(),
-        retain: false,
         response_topic,
         user_properties: &Vec::new(),
     };
@@ -132,10 +131,9 @@ fn a_request_needs_a_response_topic_in_the_clients_own_namespace() {
 }
 
 #[test]
-fn retained_messages_and_requests_over_mqtt_3_are_dropped_with_a_success() {
+fn requests_over_mqtt_3_are_dropped_with_a_success() {
     let message = Publication {
         topic: &"queries/x".into(),
-        retain: false,
         response_topic: None,
         user_properties: &Vec::new(),
     };
@@ -143,21 +141,7 @@ fn retained_messages_and_requests_over_mqtt_3_are_dropped_with_a_success() {
         EVENTS.publish(message, "me", ProtocolVersion::V3_1_1),
         Err(Refusal::RpcNeedsV5)
     );
-    assert_eq!(
-        EVENTS.publish(
-            Publication {
-                retain: true,
-                ..message
-            },
-            "me",
-            ProtocolVersion::V5
-        ),
-        Err(Refusal::Retain)
-    );
-    assert_eq!(
-        [Refusal::RpcNeedsV5, Refusal::Retain].map(Refusal::publish_code),
-        [ReasonCode::Success; 2]
-    );
+    assert_eq!(Refusal::RpcNeedsV5.publish_code(), ReasonCode::Success);
 }
 
 #[test]
@@ -167,7 +151,6 @@ fn user_properties_are_limited_in_number_and_size() {
             vec![("k".into(), "v".repeat(value_bytes).into()); count];
         let message = Publication {
             topic: &"events/x".into(),
-            retain: false,
             response_topic: None,
             user_properties: &user_properties,
         };

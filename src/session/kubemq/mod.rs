@@ -152,8 +152,6 @@ pub enum Refusal {
     ForeignReply,
     #[error("topics that start with '$' are reserved")]
     Reserved,
-    #[error("retain not supported")]
-    Retain,
     #[error("more than 32 user properties, or more than 4096 bytes of them")]
     UserProperties,
     #[error("commands and queries require MQTT 5")]
@@ -182,7 +180,7 @@ impl Refusal {
     /// The code in PUBACK or PUBREC. A success means that the message is dropped silently.
     pub fn publish_code(self) -> ReasonCode {
         match self {
-            Self::Retain | Self::RpcNeedsV5 => ReasonCode::Success,
+            Self::RpcNeedsV5 => ReasonCode::Success,
             Self::ForeignReply => ReasonCode::NotAuthorized,
             _ => match self.subscribe_code() {
                 ReasonCode::TopicFilterInvalid => ReasonCode::TopicNameInvalid,
@@ -206,7 +204,6 @@ impl Refusal {
             Self::Wildcard => ReasonCode::WildcardSubscriptionsNotSupported,
             Self::SharedNeedsV5 => ReasonCode::UnspecifiedError,
             Self::ForeignReply
-            | Self::Retain
             | Self::RpcNeedsV5
             | Self::ResponseTopic
             | Self::SharedNotQueue

@@ -14,7 +14,6 @@ pub const USER_PROPERTY_BYTES_MAX: usize = 4096;
 #[derive(Debug, Clone, Copy)]
 pub struct Publication<'a> {
     pub topic: &'a ByteString,
-    pub retain: bool,
     pub response_topic: Option<&'a str>,
     pub user_properties: &'a UserProperties,
 }
@@ -23,7 +22,6 @@ impl<'a> From<&'a Message> for Publication<'a> {
     fn from(message: &'a Message) -> Self {
         Self {
             topic: &message.topic,
-            retain: message.retain,
             response_topic: message.response_topic.as_deref(),
             user_properties: &message.user_properties,
         }
@@ -50,9 +48,6 @@ impl Grammar {
         client_id: &str,
         protocol: ProtocolVersion,
     ) -> Result<Destination, Refusal> {
-        if message.retain {
-            return Err(Refusal::Retain);
-        }
         let properties = message.user_properties;
         let bytes: usize = properties
             .iter()

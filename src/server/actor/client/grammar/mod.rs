@@ -202,10 +202,12 @@ impl Client {
         &mut self,
         PublishRequest {
             ticket,
-            message,
+            mut message,
             receive,
         }: PublishRequest,
     ) {
+        // No pattern retains messages.
+        Arc::make_mut(&mut message).retain = false;
         let (Some(grammar), Some(identity)) = (self.machine.kubemq_grammar(), &self.identity)
         else {
             return;
@@ -237,7 +239,6 @@ impl Client {
             }
             Err(refusal) => return self.refuse_publish(ticket, &message, refusal),
         };
-        let mut message = message;
         let changed = Arc::make_mut(&mut message);
         changed.topic = topic;
         if let Some(expiry_s) = &mut changed.message_expiry_interval {
@@ -310,11 +311,11 @@ impl Client {
         }
         let code = refusal.publish_code();
         self.count_refusal(match refusal {
-            Refusal::Retain => PublishRefusal::RetainNotSupported,
             Refusal::RpcNeedsV5 | Refusal::ResponseTopic => PublishRefusal::TopicInvalid,
             _ => PublishRefusal::of(code),
         });
-        // As in KubeMQ, an MQTT 3 client gets a plain acknowledgement.
+        // As in KubeMQ, an MQTT 3 client gets a plain acknowledgement. These refusals are final, so
+        // without one it would repeat the message on every connection.
         let code = if self
             .machine
             .protocol()
