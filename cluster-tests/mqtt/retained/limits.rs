@@ -1,5 +1,7 @@
 //! Tests of `mqtt/retained-messages/max-messages` and `max-bytes`, which HiveMQ does not have.
 
+use std::time::Duration;
+
 use troupemq_mqtt::packet::Publish;
 use troupemq_mqtt::{QoS, ReasonCode};
 
@@ -13,6 +15,8 @@ const RETAINED: &str = "com_hivemq_messages_retained_current";
 const BYTES: &str = "troupemq_retained_bytes";
 /// The bytes counted per message in addition to its payload and topic.
 const OVERHEAD: usize = 160;
+/// Longer than a correction takes.
+const CORRECTION: Duration = Duration::from_secs(2);
 
 fn limited(limits: &str) -> Node {
     Node::ready(Config {
@@ -189,6 +193,52 @@ async fn a_publisher_that_cannot_be_rejected_is_acknowledged_and_the_drop_is_rep
     assert_eq!(&*dropped.message().await.topic, "$dropped/r/2");
     assert_eq!(retained(&node, "r/+").await, ["r/0=kept"]);
     dropped.nothing().await;
+}
+
+#[tokio::test]
+async fn a_message_that_is_delivered_but_not_retained_removes_the_older_value() {
+    let _permit = acquire(Weight::Node);
+    let node = limited("<max-bytes>300</max-bytes>");
+    let large = "x".repeat(200);
+    let mut live = Client::subscribed(node.mqtt(), &Options::v5("live"), &["r/+"]).await;
+    for (options, qos) in [
+        (Options::v5("new"), QoS::AtMostOnce),
+        (Options::v3("old"), QoS::AtLeastOnce),
+        (Options::v3("old"), QoS::ExactlyOnce),
+        (Options::v3("old kept").persistent(), QoS::ExactlyOnce),
+    ] {
+        // Without a subscriber, a message takes another path.
+        for topic in ["r/0", "unheard"] {
+            let mut publisher = Client::connect(node.mqtt(), &options).await;
+            publisher
+                .publish_retained(topic, b"older", QoS::AtLeastOnce)
+                .await;
+            wait_gauge(&node, RETAINED, 1);
+            let code = publisher.publish_retained(topic, large.as_bytes(), qos).await;
+            assert_eq!(code, ReasonCode::Success);
+            wait_gauge(&node, RETAINED, 0);
+            publisher.disconnect().await;
+        }
+        assert_eq!(live.text().await, "older");
+        assert_eq!(live.text().await, large);
+    }
+    let will = Options::v5("gone").will("r/0", &large, 0).retained_will();
+    let mut device = Client::connect(node.mqtt(), &will).await;
+    device
+        .publish_retained("r/0", b"online", QoS::AtLeastOnce)
+        .await;
+    // A message that is refused leaves the value.
+    let code = device
+        .publish_retained("r/0", large.as_bytes(), QoS::AtLeastOnce)
+        .await;
+    assert_eq!(code, ReasonCode::QuotaExceeded);
+    assert_eq!(retained(&node, "#").await, ["r/0=online"]);
+    device.reset();
+    assert_eq!(live.text().await, "online");
+    assert_eq!(live.text().await, large);
+    wait_gauge(&node, RETAINED, 0);
+    // A subscriber keeps the newer value, and gets no deletion as a correction.
+    assert!(live.try_message(CORRECTION).await.is_err());
 }
 
 #[tokio::test]

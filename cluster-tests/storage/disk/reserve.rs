@@ -208,6 +208,9 @@ async fn one_full_node_makes_all_refuse_stored_messages_only_until_it_has_space_
     publisher
         .publish_retained("old", b"x", QoS::AtLeastOnce)
         .await;
+    publisher
+        .publish_retained("door", b"locked", QoS::AtLeastOnce)
+        .await;
     assert_eq!(disk_health(&trio.nodes[2])["status"], "UP");
 
     volume.fill_except(14 * MIB);
@@ -249,12 +252,17 @@ async fn one_full_node_makes_all_refuse_stored_messages_only_until_it_has_space_
         );
         assert_eq!(live.text().await, "unstored");
     }
+    // It is not retained, so the older value must go.
+    publisher
+        .publish_retained("door", b"unlocked", QoS::AtMostOnce)
+        .await;
     publisher
         .publish_retained("live", b"not retained", QoS::AtMostOnce)
         .await;
     assert_eq!(live.text().await, "not retained");
     assert!(trio.nodes[0].metric("troupemq_disk_refused_messages_total") >= 6.0);
     live.subscribe("old", QoS::AtLeastOnce).await;
+    live.subscribe("door", QoS::AtLeastOnce).await;
     live.subscribe("live", QoS::AtLeastOnce).await;
     live.nothing().await;
     drain(trio.mqtt(2), "queue", 0..1, 100).await;

@@ -58,7 +58,8 @@ pub(crate) fn must_wait(
     via_outbox: bool,
 ) -> bool {
     reserved.retained.is_some()
-        && ((!via_outbox && (matches.any || node.detours.is_retaining(message)))
+        && ((via_outbox && reserved.removes_older())
+            || (!via_outbox && (matches.any || node.detours.is_retaining(message)))
             || !Unconsumed::before(reserved.cluster, message, via_outbox).is_empty())
 }
 
@@ -78,24 +79,26 @@ pub(crate) fn route(
     if message.qos != QoS::AtMostOnce {
         Watched::each_usage(&node, matches, |usage| usage.mark_delayed());
     }
-    let via_outbox = sender.receive.is_some();
-    let retention = reserved
-        .retained
-        .is_some()
-        .then(|| Retention::begin(&node, &cluster, message, &sender));
+    // An outbox retains a message itself, but does not remove an older value in its place.
+    let by_outbox = sender.receive.is_some() && !reserved.removes_older();
+    let retention = reserved.retained.is_some().then(|| {
+        let message = reserved.to_retain(message);
+        Retention::begin(&node, &cluster, message, by_outbox, &sender)
+    });
     // The shard's limits on pending commands cover a retained message, and the permit of a
     // broadcast covers its receivers.
     let bytes = TASK_BYTES
-        + usize::from(via_outbox || retention.is_none()) * message.memory_bytes()
+        + usize::from(by_outbox || retention.is_none() || reserved.removes_older())
+            * message.memory_bytes()
         + usize::from(!reserved.has_permit()) * list_bytes(matches);
     let charge = node.memory().storing.charge(bytes);
-    let capacity = reserved.retained.take_if(|_| !via_outbox);
-    let disk = reserved.disk.take_if(|_| !via_outbox);
+    let capacity = reserved.retained.take_if(|_| !by_outbox);
+    let disk = reserved.disk.take_if(|_| sender.receive.is_none());
     let reserved = reserved.detach();
     let (message, matches) = (Arc::clone(message), matches.clone());
     let task = tokio::spawn(async move {
         let retained = match retention {
-            Some(retention) => retention.finish(&cluster, &message, &sender).await,
+            Some(retention) => retention.finish(&cluster, &sender).await,
             None => Ok(Retained::default()),
         };
         drop(capacity);
@@ -156,6 +159,8 @@ fn is_superseded(node: &ServerContext, message: &Message, sender: &Sender) -> bo
 enum Retention {
     Submitted(Applied),
     Waiting {
+        message: Arc<Message>,
+        by_outbox: bool,
         /// The publisher's earlier message on the topic. An outbox keeps that order by itself.
         before: Option<Done>,
         unconsumed: Unconsumed,
@@ -178,37 +183,37 @@ impl Retention {
     fn begin(
         node: &ServerContext,
         cluster: &Cluster,
-        message: &Arc<Message>,
+        message: Arc<Message>,
+        by_outbox: bool,
         sender: &Sender,
     ) -> Self {
-        let via_outbox = sender.receive.is_some();
-        let unconsumed = Unconsumed::before(cluster, message, via_outbox);
-        let followed = (!via_outbox).then(|| node.detours.follow(message));
+        let unconsumed = Unconsumed::before(cluster, &message, by_outbox);
+        let followed = (!by_outbox).then(|| node.detours.follow(&message));
         let (before, place) = followed.flatten().unzip();
-        if !via_outbox && before.is_none() && unconsumed.is_empty() {
-            return Self::Submitted(submit(cluster, message, sender));
+        if !by_outbox && before.is_none() && unconsumed.is_empty() {
+            return Self::Submitted(submit(cluster, &message, sender));
         }
         Self::Waiting {
+            place: place.or_else(|| node.detours.enter(&message)),
+            message,
+            by_outbox,
             before,
             unconsumed,
-            place: place.or_else(|| node.detours.enter(message)),
         }
     }
 
-    async fn finish(
-        self,
-        cluster: &Cluster,
-        message: &Arc<Message>,
-        sender: &Sender,
-    ) -> Result<Retained, SubmitError> {
-        let (before, mut unconsumed, place) = match self {
+    async fn finish(self, cluster: &Cluster, sender: &Sender) -> Result<Retained, SubmitError> {
+        let (message, by_outbox, before, mut unconsumed, place) = match self {
             Self::Submitted(applied) => return applied.await,
             Self::Waiting {
+                message,
+                by_outbox,
                 before,
                 unconsumed,
                 place,
-            } => (before, unconsumed, place),
+            } => (message, by_outbox, before, unconsumed, place),
         };
+        let message = &message;
         if OptionFuture::from(before).await.is_some() {
             unconsumed.add_own(cluster, message);
         }
@@ -218,7 +223,7 @@ impl Retention {
             sender.sequence.as_ref().inspect(|it| it.mark_broken());
             return Err(SubmitError::Unavailable);
         }
-        if sender.receive.is_some() {
+        if by_outbox {
             return Ok(Retained {
                 place,
                 ..Retained::default()

@@ -20,6 +20,7 @@ use crate::actor::memory::state::disk_budget::{Retention, StoredCharge};
 use crate::actor::memory::state::transit::Permit;
 use crate::actor::retained::limits::{self, Capacity};
 use crate::actor::retained::state::reservations::Reserved;
+use crate::actor::retained::state::sent_values::is_retained;
 use crate::cluster::Cluster;
 use crate::config::MemoryMark;
 use crate::mqtt::packet::PacketId;
@@ -52,7 +53,7 @@ pub(crate) struct Reservations<'a> {
     outcome: Outcome,
     /// It includes the charge for memory.
     pub(crate) disk: Option<StoredCharge>,
-    /// Without it, the message is not retained.
+    /// Set if the retained message of the topic changes. See `to_retain`.
     pub(crate) retained: Option<Reserved>,
     pub(crate) early_drops: EarlyDrops,
     /// Set if there is no `disk` charge to hold it.
@@ -88,6 +89,20 @@ impl<'a> Reservations<'a> {
 
     pub(crate) fn may_queue(&self) -> bool {
         self.outcome != Outcome::AcceptWithout(Storage::Queues)
+    }
+
+    /// Whether the message only removes its topic's older value, because it cannot be retained.
+    pub(crate) fn removes_older(&self) -> bool {
+        self.retained.is_some() && matches!(self.outcome, Outcome::AcceptWithout(_))
+    }
+
+    /// The message for the `Retain` command.
+    pub(crate) fn to_retain(&self, message: &Arc<Message>) -> Arc<Message> {
+        if self.removes_older() {
+            limits::removal_of_older(message)
+        } else {
+            Arc::clone(message)
+        }
     }
 
     pub(crate) fn is_resend(&self) -> bool {
@@ -223,6 +238,9 @@ pub(crate) fn admit<'a>(
         },
     };
     if let Admission::Accept(reserved) = &mut admission {
+        if matches!(reserved.outcome, Outcome::AcceptWithout(_)) && is_retained(message) {
+            reserved.retained = Some(node.retaining.reserve(0, 0));
+        }
         if reserved.early_drops.has_stored_reports()
             && let Some(permit) = &mut permit
         {
@@ -301,7 +319,7 @@ fn accept_without_queues<'a>(
     report_not_queued(node, message, matches);
     if message.publisher().is_none() {
         node.metrics.own.addon_messages_not_stored_total.inc();
-    } else if message.retain {
+    } else if message.retain && !message.payload.is_empty() {
         raise_not_retained(node, message, limit);
     }
     Admission::Accept(Reservations::empty(

@@ -228,6 +228,7 @@ pub(crate) fn route_via_outbox(
     if reservations.is_resend() {
         return Published::Done(ReasonCode::Success);
     }
+    let is_retained = reservations.retained.is_some() && !reservations.removes_older();
     let Reservations {
         cluster,
         disk: mut charge,
@@ -237,7 +238,7 @@ pub(crate) fn route_via_outbox(
     let code = code_of(matches);
     let dead = !matches.any;
     let shard = node.shard_of(client);
-    let unretained = (message.retain && reserved.is_none()).then(|| {
+    let unretained = (message.retain && !is_retained).then(|| {
         Arc::new(Message {
             retain: false,
             ..Message::clone(message)

@@ -519,7 +519,10 @@ impl OutboxConsumer {
             let capacity =
                 (!dead_known).then(|| limits::reserve_for_will(&self.node, cluster, &message));
             match capacity {
-                Some(Err(reported)) => not_retained.push(reported),
+                Some(Err(reported)) => {
+                    not_retained.push(reported);
+                    command.retain.push(limits::removal_of_older(&message));
+                }
                 Some(Ok(capacity)) => {
                     reserved.push(capacity);
                     command.retain.push(Arc::clone(&message));

@@ -32,7 +32,8 @@ pub(crate) struct Routing<'a> {
     matches: &'a Matches,
     plan: Plan,
     charge: Option<StoredCharge>,
-    retained: Option<Reserved>,
+    /// With the message for its `Retain` command.
+    retained: Option<(Reserved, Arc<Message>)>,
 }
 
 impl<'a> Routing<'a> {
@@ -43,6 +44,10 @@ impl<'a> Routing<'a> {
         reserved: Reservations<'a>,
     ) -> Self {
         let may_queue = reserved.may_queue();
+        let to_retain = reserved
+            .retained
+            .is_some()
+            .then(|| reserved.to_retain(message));
         let Reservations {
             cluster,
             disk: charge,
@@ -66,7 +71,7 @@ impl<'a> Routing<'a> {
             matches,
             plan: Plan::default(),
             charge,
-            retained,
+            retained: retained.zip(to_retain),
         };
         let (plan, message) = (&mut routing.plan, &*routing.message);
         let clients = (0..)
@@ -127,16 +132,19 @@ impl<'a> Routing<'a> {
                     return None;
                 }
             },
-            ([], Some(_)) => (
+            ([], Some((_, message))) => (
                 node.shard_of(&message.topic),
-                RunCommand::new(Command::Retain { message }).ok()?,
+                RunCommand::new(Command::Retain {
+                    message: Arc::clone(message),
+                })
+                .ok()?,
             ),
             _ => return None,
         };
         self.deliver_locally();
         let code = code_of(self.matches);
         let charge = self.charge.take();
-        let retained = self.retained.take();
+        let retained = self.retained.take().map(|(reserved, _)| reserved);
         let share = if retained.is_some() {
             0
         } else {
@@ -165,7 +173,7 @@ impl<'a> Routing<'a> {
         stored.extend(
             self.retained
                 .take()
-                .map(|reserved| retain(node, cluster, message, reserved, sequence)),
+                .map(|(reserved, message)| retain(node, cluster, &message, reserved, sequence)),
         );
         for (shard, targets) in self.plan.shards.drain(..) {
             let command = Command::Enqueue {

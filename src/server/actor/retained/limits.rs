@@ -9,10 +9,12 @@
 //! A tenant gets only its share of each limit (`tenant::may_take`).
 //!
 //! Deleting a message always succeeds, and so does replacing it with one that is no larger.
+//! A message that is delivered but not retained deletes its topic's older value [MQTT-3.3.1-7].
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use troupemq_core::tenant::{Usage, may_take};
 
 use crate::actor::context::ServerContext;
@@ -202,6 +204,26 @@ pub(crate) fn has_room(
 /// delivered to current subscribers, but not retained.
 pub fn can_reject(protocol: ProtocolVersion, qos: QoS) -> bool {
     protocol.is_v5() && qos != QoS::AtMostOnce
+}
+
+/// What a shard gets in place of a message that is not retained: a deletion from the same publisher,
+/// which therefore keeps the message's order. It lacks RETAIN, so that subscribers are not sent it
+/// as a correction. They have the message.
+pub(crate) fn removal_of_older(message: &Message) -> Arc<Message> {
+    Arc::new(Message {
+        topic: message.topic.clone(),
+        payload: Bytes::new(),
+        qos: message.qos,
+        retain: false,
+        payload_format_indicator: None,
+        content_type: None,
+        response_topic: None,
+        correlation_data: None,
+        user_properties: Vec::new(),
+        message_expiry_interval: None,
+        received_at_ms: message.received_at_ms,
+        origin: message.origin.clone(),
+    })
 }
 
 /// Counts and signals that a message was not retained.

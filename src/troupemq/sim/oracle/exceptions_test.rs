@@ -179,8 +179,9 @@ fn a_value_differs_from_the_retained_one_only_if_it_had_qos_0_and_no_room() {
         (AtLeastOnce, Some((0, 1_500)), Some(1), false),
     ] {
         let mut oracle = oracle();
-        let stored = publish(&mut oracle, "v/0", AtMostOnce, 1_000);
+        publish(&mut oracle, "v/0", AtMostOnce, 1_000);
         let last = publish(&mut oracle, "v/0", qos, 2_000);
+        let stored = publish(&mut oracle, "v/0", AtMostOnce, 2_001);
         if let Some((spare_bytes, since_ms)) = space {
             oracle.space_taken(spare_bytes, since_ms);
         }
@@ -192,6 +193,22 @@ fn a_value_differs_from_the_retained_one_only_if_it_had_qos_0_and_no_room() {
         oracle.retained_at_rest(&[retained("v/0", payload::encode(stored, 0))]);
         let has_passed = passes(oracle, "is left with");
         assert_eq!(has_passed, expected, "{qos:?} {space:?} {reported:?}");
+    }
+}
+
+#[test]
+fn a_value_without_room_leaves_no_older_one_retained() {
+    for keeps_older in [false, true] {
+        let mut oracle = oracle();
+        let older = publish(&mut oracle, "v/0", AtMostOnce, 1_000);
+        let last = publish(&mut oracle, "v/0", AtMostOnce, 2_000);
+        oracle.space_taken(0, 1_500);
+        oracle.lost_at_node(NODE, Loss::Unretained(format!("m{last}")), 2_005);
+        let client = client(&oracle, "values");
+        deliver(&mut oracle, client, last, 2_010);
+        let stored = keeps_older.then(|| retained("v/0", payload::encode(older, 0)));
+        oracle.retained_at_rest(stored.as_slice());
+        assert_eq!(passes(oracle, "is left with"), !keeps_older);
     }
 }
 

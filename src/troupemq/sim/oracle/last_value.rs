@@ -65,7 +65,7 @@ impl LastValues {
         }
     }
 
-    /// Such a message is newer than the stored one, so no correction replaces it.
+    /// Such a message removes its topic's older value. Subscribers are not told of that.
     pub(super) fn not_retained(&mut self, label: String) {
         self.unretained.insert(label);
     }
@@ -80,8 +80,22 @@ impl LastValues {
         retained: &[Arc<Message>],
         coverage: &mut Coverage,
     ) -> Result<(), String> {
+        let message_of = |label: &str| payload::message_of(label.as_bytes());
+        let removed: BTreeSet<&str> = (self.unretained.iter())
+            .filter_map(|label| Some(messages[message_of(label)?].topic.as_str()))
+            .collect();
         let deletions = messages.iter().filter(|it| it.is_deletion);
-        let deleted = deletions.map(|it| (it.topic.as_str(), String::new()));
+        let deleted = (deletions.map(|it| it.topic.as_str()))
+            .chain(removed.iter().copied())
+            .map(|topic| (topic, String::new()));
+        // A message that is sent again is retained again.
+        let is_older = |label: &str, last: &Value| {
+            message_of(label).zip(last.message).is_some_and(|(stored, last)| {
+                stored < last
+                    && messages[stored].sends <= 1
+                    && messages[stored].publisher == messages[last].publisher
+            })
+        };
         let stored = (retained.iter()).map(|it| (&*it.topic, payload::split(&it.payload).0));
         // A stored value replaces the empty label of a deletion.
         let mut labels = BTreeMap::new();
@@ -100,8 +114,10 @@ impl LastValues {
                 };
                 coverage.hit(if last.label == *label {
                     "last values compared"
-                } else if self.unretained.contains(&last.label) {
+                } else if self.unretained.contains(&last.label) && !is_older(label, last) {
                     "last values that had no room to be retained"
+                } else if label.is_empty() && removed.contains(topic) {
+                    "last values whose successor had no room to be retained"
                 } else if label.is_empty() && seen.may_miss_deletion(last, messages) {
                     "last values whose deletion their node skipped"
                 } else {

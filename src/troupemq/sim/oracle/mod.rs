@@ -295,6 +295,9 @@ impl Oracle {
                 let lacks_room = self.shortages.pressures(sent_ms, now_ms).next().is_some()
                     || (published.is_some() && self.shortages.may_refuse(sent_ms, now_ms));
                 if lacks_room && published.is_none_or(|it| it.qos == QoS::AtMostOnce) {
+                    if let Some(message) = payload::message_of(label.as_bytes()) {
+                        self.retained.not_retained(message);
+                    }
                     self.last_values.not_retained(label);
                 }
             }

@@ -19,6 +19,8 @@ pub(super) struct Retained {
     subscribers: BTreeSet<usize>,
     /// Per persistent session and topic, the oldest acceptable message that it has yet to get.
     owed: BTreeMap<(usize, String), usize>,
+    /// The messages that had no room to be retained, and so have removed their topic's value.
+    unretained: BTreeSet<usize>,
 }
 
 /// One subscription: per topic, the oldest acceptable message and the newest one received.
@@ -39,7 +41,12 @@ impl Retained {
             cut_off_ms: vec![None; nodes],
             subscribers: BTreeSet::new(),
             owed: BTreeMap::new(),
+            unretained: BTreeSet::new(),
         }
+    }
+
+    pub(super) fn not_retained(&mut self, message: usize) {
+        self.unretained.insert(message);
     }
 
     pub(super) fn acknowledged(&mut self, messages: &[Published], message: usize) {
@@ -146,7 +153,7 @@ impl Retained {
         };
         for (topic, expected) in &visit.expected {
             if visit.given.get(topic).is_none_or(|given| given < expected)
-                && !may_be_deleted(messages, *expected)
+                && !self.may_be_deleted(messages, *expected)
             {
                 return Err(format!(
                     "nothing is retained on {topic} though m{expected} was acknowledged before"
@@ -161,7 +168,7 @@ impl Retained {
         messages: &[Published],
         profiles: &[Profile],
     ) -> Result<(), String> {
-        let missing = (self.owed.iter()).find(|(_, owed)| !may_be_deleted(messages, **owed));
+        let missing = (self.owed.iter()).find(|(_, owed)| !self.may_be_deleted(messages, **owed));
         missing.map_or(Ok(()), |((client, topic), message)| {
             let id = &profiles[*client].id;
             Err(format!(
@@ -169,10 +176,12 @@ impl Retained {
             ))
         })
     }
-}
 
-/// Whether the message, or a later one of its topic, is a deletion.
-fn may_be_deleted(messages: &[Published], message: usize) -> bool {
-    let deletes = |later: &Published| later.is_deletion && later.topic == messages[message].topic;
-    messages[message..].iter().any(deletes)
+    /// Whether the message, or a later one of its topic, is a deletion or was not retained.
+    fn may_be_deleted(&self, messages: &[Published], message: usize) -> bool {
+        (message..messages.len()).any(|later| {
+            (messages[later].is_deletion || self.unretained.contains(&later))
+                && messages[later].topic == messages[message].topic
+        })
+    }
 }
