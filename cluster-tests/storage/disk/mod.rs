@@ -15,6 +15,7 @@ mod refill;
 mod repair;
 mod reserve;
 mod retained_files;
+mod retained_qos0;
 mod segments;
 mod volume;
 mod writes;

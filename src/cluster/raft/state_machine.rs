@@ -22,6 +22,7 @@ use crate::replica::{NodeId, Unwritten};
 use crate::storage::state::{Changes, Incoming, NewRecord};
 use crate::storage::{LogStore, StateStore, StorageError};
 
+use super::early_commit::is_volatile;
 use super::encoding;
 use super::estimate::BYTES_MAX;
 use super::log_hold::LogHold;
@@ -172,6 +173,8 @@ struct Progress {
     applied: AppliedMarker,
     /// Some applied entries are not in the store.
     is_ahead: bool,
+    /// Not all of those are volatile.
+    has_durable: bool,
     /// A write failed and its changes are lost, so no later write may claim that the store has
     /// them.
     has_failed: bool,
@@ -263,6 +266,7 @@ impl AppliedState {
         };
         self.set_last_applied(Some(log_id), at_ms);
         progress.is_ahead = true;
+        progress.has_durable |= !is_volatile(entry);
         progress.is_far_ahead(&*self.machine)
     }
 
@@ -322,9 +326,13 @@ impl AppliedState {
     }
 
     /// Like `write`, but does nothing for a few periods while many messages pass through the
-    /// queues.
-    pub(crate) fn write_periodically(&self) -> io::Result<()> {
+    /// queues. Volatile entries alone wait for a period in which they are due, because the write
+    /// flushes the log.
+    pub(crate) fn write_periodically(&self, are_volatile_due: bool) -> io::Result<()> {
         let mut progress = self.progress.lock();
+        if !progress.has_durable && !are_volatile_due {
+            return Ok(());
+        }
         if progress.is_ahead && progress.skips_write(self.machine.unwritten()) {
             Ok(())
         } else {

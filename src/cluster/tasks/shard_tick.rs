@@ -30,6 +30,9 @@ const TRIM_INTERVAL: Duration = Duration::from_secs(1);
 /// A state flush blocks writes to the state, so frequent flushes keep each one short. Commands are
 /// acknowledged when applied and do not wait for it.
 const FLUSH_INTERVAL: Duration = Duration::from_millis(500);
+/// The same for volatile entries, such as retained QoS 0 messages on a single node. Their write
+/// takes three flushes: of the log, its mark and the state. It must be less than `storage::log::SOON`.
+const VOLATILE_FLUSH_INTERVAL: Duration = Duration::from_secs(5);
 /// Maximum items that one `Expire` command handles. Further commands follow at once.
 const EXPIRE_LIMIT: u32 = 1_000;
 /// Maximum queue entries that one `Expire` deletes with their sessions. They go into one write,
@@ -68,6 +71,7 @@ async fn tick(node: Arc<ClusterState>) {
     let outages: Vec<Outage> = node.shards.iter().map(|_| Outage::default()).collect();
     let mut trim_at = aligned_deadline(TRIM_INTERVAL);
     let mut flush_at = aligned_deadline(FLUSH_INTERVAL);
+    let mut volatile_at = Instant::now() + VOLATILE_FLUSH_INTERVAL;
     let flushing = Arc::new(AtomicBool::new(false));
     let mut logged: Vec<Logged> = node.groups.iter().map(|_| Logged::default()).collect();
     let mut reclaim = excess::Reclaim::default();
@@ -85,7 +89,11 @@ async fn tick(node: Arc<ClusterState>) {
         }
         if Instant::now() >= flush_at {
             flush_at = aligned_deadline(FLUSH_INTERVAL);
-            flush_state(&node, &flushing);
+            let are_volatile_due = flush_at > volatile_at;
+            if are_volatile_due {
+                volatile_at = Instant::now() + VOLATILE_FLUSH_INTERVAL;
+            }
+            flush_state(&node, &flushing, are_volatile_due);
         }
         node.unconsumed.store(unconsumed(&node), Ordering::Relaxed);
         let can_make_room = reclaim.is_possible(&node);
@@ -329,7 +337,7 @@ fn submit(
 
 /// Writes and flushes the applied state of all groups, unless a flush is in progress. A failure
 /// stops the storage, which is reported elsewhere.
-fn flush_state(node: &Arc<ClusterState>, flushing: &Arc<AtomicBool>) {
+fn flush_state(node: &Arc<ClusterState>, flushing: &Arc<AtomicBool>, are_volatile_due: bool) {
     let state = node.meta_group().applied_state().store();
     if flushing.swap(true, Ordering::AcqRel) {
         return;
@@ -340,7 +348,7 @@ fn flush_state(node: &Arc<ClusterState>, flushing: &Arc<AtomicBool>) {
         let written = node
             .groups
             .iter()
-            .try_for_each(|group| group.applied_state().write_periodically());
+            .try_for_each(|group| group.applied_state().write_periodically(are_volatile_due));
         if let Err(error) = written.and_then(|()| state.flush().map_err(std::io::Error::other)) {
             tracing::debug!(%error, "cannot flush the state");
         }

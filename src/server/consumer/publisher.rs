@@ -174,7 +174,7 @@ impl Publisher {
             Published::Done(code) => Ok(Box::pin(std::future::ready(Ok(result_of(Ok(code))?)))),
             Published::Stored(stored) => {
                 // A task, so that the charge ends even while the caller waits in `send`.
-                let charge = node.memory().storing.charge(message.payload.len());
+                let charge = node.memory().storing.charge(message.memory_bytes());
                 let waiting = tokio::spawn(async move {
                     let code = stored.await;
                     drop(charge);

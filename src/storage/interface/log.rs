@@ -12,8 +12,9 @@ use super::error::StorageError;
 /// truncate, purge or vote from inside it would deadlock the committer.
 pub type Flushed = Box<dyn FnOnce(Result<(), StorageError>) + Send>;
 
-/// The longest delay before entries from `LogStore::append_soon` are flushed.
-pub const SOON: Duration = Duration::from_millis(20);
+/// The longest delay before entries from `LogStore::append_soon` are flushed. It exceeds the interval
+/// at which the cluster writes their effects to the state, so that both share one flush of the log.
+pub const SOON: Duration = Duration::from_secs(6);
 
 /// A handle to one group's log. One committer collects the appends of all groups and flushes them
 /// together.

@@ -67,7 +67,7 @@ fn a_deferred_append_is_acknowledged_at_once_and_written_before_later_entries() 
     // Flushed by the timer.
     append_soon(3);
     while storage.stats().flushes == flushes {
-        std::thread::yield_now();
+        std::thread::sleep(std::time::Duration::from_millis(10));
     }
     left(4);
     // Flushed on close.

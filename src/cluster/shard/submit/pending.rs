@@ -210,7 +210,8 @@ impl Pending {
     }
 
     /// Adds a command. The end of a connection is accepted even over the limit: their number is
-    /// bounded by the connections, and losing one would leave a session connected.
+    /// bounded by the connections, and losing one would leave a session connected. So is a command
+    /// that never gives up: its publisher is not read while too much of it waits to be stored.
     ///
     /// A command whose publish sequence is broken is refused.
     pub fn push(
@@ -364,6 +365,7 @@ impl Pending {
             || (has_body && self.bulk_bytes >= PENDING_BULK_BYTES_MAX * self.limit_factor);
         if full
             && !command.is_end()
+            && !unsent.waiter.as_ref().is_some_and(|it| it.never_gives_up)
             && !(is_acknowledgement(command)
                 && self.ahead < PENDING_COMMANDS_MAX * self.limit_factor)
         {
@@ -664,13 +666,15 @@ impl Pending {
     }
 
     /// Fails waiters that have timed out. An unsent command is withdrawn. A sent one stays and may
-    /// still apply, so its outcome is unknown. Commands without a waiter stay.
+    /// still apply, so its outcome is unknown. Commands without a waiter stay, and so do those that
+    /// never give up.
     pub fn give_up(&mut self, now_ms: u64) -> Replies {
         let late = |submitted_ms: u64| now_ms.saturating_sub(submitted_ms) >= GIVE_UP_MS;
         let mut replies = Replies::new();
         for sent in self.sent.iter_mut().filter(|sent| late(sent.submitted_ms)) {
             sent.barriers.clear();
-            let waiters = sent.waiters.iter_mut().filter_map(Option::take);
+            let waiters = (sent.waiters.iter_mut())
+                .filter_map(|waiter| waiter.take_if(|it| !it.never_gives_up));
             replies.extend(waiters.map(|waiter| waiter.failed(SubmitError::Unknown)));
         }
         let unsent_late = [0, self.ahead].iter().any(|at| {
@@ -693,7 +697,7 @@ impl Pending {
     fn give_up_unsent(&mut self, late: impl Fn(u64) -> bool, replies: &mut Replies) {
         for mut unsent in std::mem::take(&mut self.unsent) {
             match unsent.waiter.take() {
-                Some(waiter) if late(unsent.submitted_ms) || waiter.follows_failure() => {
+                Some(waiter) if waiter.gives_up(late(unsent.submitted_ms)) => {
                     self.commands -= unsent.len();
                     self.bytes -= unsent.bytes;
                     replies.push(waiter.failed(SubmitError::Unavailable));
@@ -711,7 +715,7 @@ impl Pending {
     fn give_up_bulk(&mut self, late: impl Fn(u64) -> bool, replies: &mut Replies) {
         for mut bulk in std::mem::take(&mut self.bulk) {
             match bulk.last.waiter.take() {
-                Some(waiter) if late(bulk.last.submitted_ms) || waiter.follows_failure() => {
+                Some(waiter) if waiter.gives_up(late(bulk.last.submitted_ms)) => {
                     self.commands -= bulk.last.len();
                     self.bytes -= bulk.last.bytes;
                     self.bulk_bytes -= bulk.body.len() - bulk.sent;

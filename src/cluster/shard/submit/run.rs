@@ -10,6 +10,8 @@ use crate::raft::estimate::{BYTES_MAX, COMMANDS_MAX, command_bytes};
 use crate::replica::Command;
 use crate::replica::large_payload::INLINE_BYTES_MAX;
 
+use super::waiter::retains_qos0;
+
 pub(super) const RUN_COMMANDS_MAX: usize = COMMANDS_MAX / 8;
 /// The limit of one command, and the size from which a run takes no more.
 const RUN_BYTES_MAX: usize = BYTES_MAX / 16;
@@ -52,11 +54,12 @@ impl RunCommand {
 }
 
 impl CommandRun {
-    /// Whether `command` may follow. Either all commands of a run wait for every node, or none
-    /// does.
+    /// Whether `command` may follow. The commands of a run share a waiter, so they must agree on
+    /// whether they wait for every node, and on `Waiter::for_command`.
     pub fn takes(&self, next: &RunCommand) -> bool {
         let is_alike = |first: &Command| {
             first.is_acknowledged_as_effective() == next.command.is_acknowledged_as_effective()
+                && retains_qos0(first) == retains_qos0(&next.command)
         };
         self.commands.len() < RUN_COMMANDS_MAX
             && self.bytes < RUN_BYTES_MAX

@@ -109,10 +109,13 @@ impl Submitter {
         sequence: &Arc<PublishSequence>,
     ) -> Result<oneshot::Receiver<RunResult>, SubmitError> {
         let commands = run.commands.len();
-        self.check_available(leader, false)
-            .map_err(|error| self.failures.count(error, commands))?;
         let (answer, waiting) = oneshot::channel();
-        let waiter = Waiter::of_run(answer, commands.saturating_sub(1), sequence);
+        let mut waiter = Waiter::of_run(answer, commands.saturating_sub(1), sequence);
+        if let Some(first) = run.commands.first() {
+            waiter = waiter.for_command(first);
+        }
+        self.check_available(leader, waiter.never_gives_up)
+            .map_err(|error| self.failures.count(error, commands))?;
         let mut pending = self.pending.lock();
         pending
             .push_run(run, waiter, monotonic_ms())
@@ -125,11 +128,10 @@ impl Submitter {
         Ok(waiting)
     }
 
-    /// The end of a connection is accepted without a leader.
-    fn check_available(&self, leader: &LeaderView, is_end: bool) -> Result<(), SubmitError> {
+    fn check_available(&self, leader: &LeaderView, awaits_leader: bool) -> Result<(), SubmitError> {
         let is_leaderless =
             !leader.reachable && leader.leaderless_ms(monotonic_ms()) > LEADERLESS_MS;
-        if self.closed.load(Ordering::Acquire) || (is_leaderless && !is_end) {
+        if self.closed.load(Ordering::Acquire) || (is_leaderless && !awaits_leader) {
             Err(SubmitError::Unavailable)
         } else {
             Ok(())
@@ -152,9 +154,11 @@ impl Submitter {
             }));
             return Ok(waiting);
         }
-        self.check_available(leader, is_end)
+        let (Cut::Small(last) | Cut::Large { command: last, .. }) = &command;
+        let waiter = waiter(answer).for_command(last);
+        self.check_available(leader, is_end || waiter.never_gives_up)
             .map_err(|error| self.failures.count(error, 1))?;
-        self.push(command, Some(waiter(answer)), 0)?;
+        self.push(command, Some(waiter), 0)?;
         Ok(waiting)
     }
 

@@ -1,6 +1,8 @@
 //! Tests of the submitter's failure counts and resends.
 
 use super::*;
+use crate::cluster_test::kit;
+use crate::mqtt::QoS;
 use crate::shard::submit::pending::PENDING_COMMANDS_MAX;
 use crate::telemetry::Metrics;
 
@@ -89,4 +91,47 @@ async fn a_dropped_batch_is_resent_although_the_submitter_is_woken_all_the_time(
     });
     let resent = tokio::time::timeout(Duration::from_secs(30), batches.recv()).await;
     assert_eq!(resent.unwrap().unwrap().first_seq, 1);
+}
+
+fn retain(qos: QoS) -> Command {
+    let mut command = kit::retain("t");
+    if let Command::Retain { message } = &mut command {
+        Arc::make_mut(message).qos = qos;
+    }
+    command
+}
+
+#[tokio::test]
+async fn of_the_retained_messages_only_those_with_qos_0_share_a_later_flush() {
+    for (qos, expected) in [(QoS::AtMostOnce, true), (QoS::AtLeastOnce, false)] {
+        let submitter = Submitter::new(ShardId(0), 1, 100);
+        for qos in [QoS::AtMostOnce, qos] {
+            let _outcome = submitter.submit(retain(qos), &leader(), None).unwrap();
+        }
+        let batch = submitter.pending.lock().next_batch().unwrap();
+        assert_eq!(batch.is_volatile, expected);
+    }
+}
+
+#[tokio::test]
+async fn a_retained_qos_0_message_outlasts_a_timeout_a_broken_sequence_and_a_full_queue() {
+    let submitter = Submitter::new(ShardId(0), 1, 100);
+    let sequence = Arc::new(PublishSequence::default());
+    let submit = |qos| submitter.submit(retain(qos), &leader(), Some(&sequence));
+    let sent = submit(QoS::AtMostOnce).unwrap();
+    assert!(submitter.pending.lock().next_batch().is_some());
+    let unsent = submit(QoS::AtMostOnce).unwrap();
+    let give_up = || submitter.pending.lock().give_up(u64::MAX).len();
+    assert_eq!((give_up(), sequence.is_broken()), (0, false));
+
+    let _acknowledged = submit(QoS::AtLeastOnce).unwrap();
+    assert_eq!((give_up(), sequence.is_broken()), (1, true));
+    while submitter.submit_nowait(command()).is_ok() {}
+    let late = submit(QoS::AtMostOnce).unwrap();
+    assert_eq!(give_up(), 0);
+
+    submitter.renew(101);
+    for outcome in [sent, unsent, late] {
+        assert_eq!(outcome.await, Ok(Err(SubmitError::Unknown)));
+    }
 }

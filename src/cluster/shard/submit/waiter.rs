@@ -5,7 +5,8 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 
 use crate::error::SubmitError;
-use crate::mqtt::ReasonCode;
+use crate::mqtt::{QoS, ReasonCode};
+use crate::replica::Command;
 use crate::replica::event::Outcome;
 
 use super::PublishSequence;
@@ -27,8 +28,11 @@ pub struct Waiter {
     answer: Answer,
     /// The sequence to break if this command fails.
     pub(super) sequence: Option<Arc<PublishSequence>>,
-    /// The command's effect ends with this process, so it need not be durable.
+    /// A crash may undo the command, so it need not be durable.
     pub(super) is_volatile: bool,
+    /// The command stays pending until it is applied or the incarnation ends. No time limit, full
+    /// queue, missing leader or broken sequence fails it.
+    pub(super) never_gives_up: bool,
 }
 
 enum Answer {
@@ -50,6 +54,7 @@ impl Waiter {
             answer: Answer::One(answer),
             sequence,
             is_volatile: false,
+            never_gives_up: false,
         }
     }
 
@@ -67,6 +72,7 @@ impl Waiter {
             answer,
             sequence: Some(Arc::clone(sequence)),
             is_volatile: false,
+            never_gives_up: false,
         }
     }
 
@@ -75,6 +81,17 @@ impl Waiter {
     pub fn of_volatile(self) -> Self {
         Self {
             is_volatile: true,
+            ..self
+        }
+    }
+
+    /// Adds what follows from the kind of command. Nobody repeats a retained QoS 0 message, so its
+    /// topic would keep an outdated value if the command, or the claim ahead of it, were given up.
+    /// Nor is it acknowledged, so it can share a later flush.
+    pub(super) fn for_command(self, command: &Command) -> Self {
+        Self {
+            is_volatile: self.is_volatile || retains_qos0(command),
+            never_gives_up: retains_qos0(command) || command.is_retained_claim(),
             ..self
         }
     }
@@ -88,9 +105,13 @@ impl Waiter {
     }
 
     pub(super) fn follows_failure(&self) -> bool {
-        self.sequence
-            .as_ref()
-            .is_some_and(|sequence| sequence.is_broken())
+        let sequence = self.sequence.as_ref();
+        !self.never_gives_up && sequence.is_some_and(|sequence| sequence.is_broken())
+    }
+
+    /// Whether an unsent command is withdrawn.
+    pub(super) fn gives_up(&self, is_late: bool) -> bool {
+        (is_late && !self.never_gives_up) || self.follows_failure()
     }
 
     /// Records the refusal of the command that is `distance` before this waiter's, if both are in
@@ -114,6 +135,14 @@ impl Waiter {
             sequence.mark_broken();
         }
         (self, Err(error))
+    }
+}
+
+pub(super) fn retains_qos0(command: &Command) -> bool {
+    match command {
+        Command::Retain { message } => message.qos == QoS::AtMostOnce,
+        Command::Whole { command, .. } => retains_qos0(command),
+        _ => false,
     }
 }
 

@@ -59,8 +59,8 @@ pub struct Batch {
     /// Sequence number of the first command; the first of an incarnation is 1.
     pub first_seq: u64,
     pub commands: Arc<Vec<Command>>,
-    /// The commands affect only state that ends with the submitting process: its connections and
-    /// their non-persistent sessions. This flag is not replicated.
+    /// A crash of the submitting process may undo the commands. They concern its connections and
+    /// their non-persistent sessions, or retain QoS 0 messages. This flag is not replicated.
     #[serde(skip)]
     pub is_volatile: bool,
 }

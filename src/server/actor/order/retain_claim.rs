@@ -3,8 +3,11 @@
 
 use std::sync::Arc;
 
+use tokio::time::timeout;
+
 use crate::actor::context::ServerContext;
 use crate::actor::mailbox::messages::Identity;
+use crate::actor::order::earlier_wills::WAIT_MAX;
 use crate::actor::publish::sparkplug;
 use crate::cluster::PublishSequence;
 use crate::mqtt::Message;
@@ -63,6 +66,6 @@ impl Claimant<'_> {
             version,
         };
         let submitted = cluster.submit_in_sequence(shard, claim.into(), Some(self.sequence));
-        Some(async move { submitted.await.is_ok() })
+        Some(async move { matches!(timeout(WAIT_MAX, submitted).await, Ok(Ok(_))) })
     }
 }

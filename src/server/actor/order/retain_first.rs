@@ -5,13 +5,16 @@
 //!   messages wait behind it, but their own `Retain` commands do not, so a burst costs one commit.
 //! - A Will, and a QoS 2 message of a persistent session, are delivered from an outbox before the
 //!   topic's shard has consumed them. So a retained message first waits for those of its topic.
+//! - A QoS 0 message waits only for a limited time. It is then routed, and retained later.
 //!
 //! A message waits in a task, which goes on if its connection ends.
 
+use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::FutureExt;
-use futures_util::future::{BoxFuture, OptionFuture};
+use futures_util::future::{BoxFuture, OptionFuture, maybe_done};
 use smallvec::SmallVec;
 use tokio::time::timeout;
 
@@ -32,6 +35,9 @@ use crate::routing::Matches;
 
 /// About what the task of a waiting message takes, with its links in the chains.
 const TASK_BYTES: usize = 2048;
+/// How long a QoS 0 message waits for its `Retain` on a single node. That is applied without a flush,
+/// so only a slow disk makes it take longer.
+const SINGLE_NODE_WAIT_MAX: Duration = Duration::from_millis(100);
 
 /// Where a message comes from.
 pub(crate) struct Sender {
@@ -96,16 +102,47 @@ pub(crate) fn route(
     let disk = reserved.disk.take_if(|_| sender.receive.is_none());
     let reserved = reserved.detach();
     let (message, matches) = (Arc::clone(message), matches.clone());
+    let is_qos0 = message.qos == QoS::AtMostOnce;
+    let wait_max = (retention.as_ref())
+        .filter(|_| is_qos0)
+        .map(|retention| retention.qos0_wait_max(&cluster, &message));
     let task = tokio::spawn(async move {
-        let retained = match retention {
-            Some(retention) => retention.finish(&cluster, &sender).await,
-            None => Ok(Retained::default()),
-        };
-        drop(capacity);
-        OptionFuture::from(before).await;
         let sequence = sender.sequence.as_ref();
-        let retained = retained.inspect_err(|_| _ = sequence.inspect(|it| it.mark_broken()))?;
-        if sequence.is_some_and(|sequence| sequence.is_broken()) {
+        let mark_broken = || _ = sequence.inspect(|it| it.mark_broken());
+        let mut retaining = pin!(maybe_done(async {
+            let retained = match retention {
+                Some(retention) => retention.finish(&cluster, &sender).await,
+                None => Ok(Retained::default()),
+            };
+            drop(capacity);
+            retained
+        }));
+        match wait_max {
+            Some(wait_max) => _ = timeout(wait_max, retaining.as_mut()).await,
+            None => retaining.as_mut().await,
+        }
+        OptionFuture::from(before).await;
+        let retained = retaining.as_mut().take_output();
+        let is_late = retained.is_none();
+        let retained = match retained {
+            Some(Ok(retained)) => retained,
+            Some(Err(error)) => {
+                mark_broken();
+                if !is_qos0 {
+                    return Err(error);
+                }
+                Retained::default()
+            }
+            None => {
+                // A stalled node sends its clients away, and they repeat their later messages.
+                if cluster.has_peers() && cluster.is_stale() {
+                    mark_broken();
+                }
+                Retained::default()
+            }
+        };
+        // No client repeats a QoS 0 message, so it cannot overtake its own copy.
+        if !is_qos0 && sequence.is_some_and(|sequence| sequence.is_broken()) {
             return Err(SubmitError::Unknown);
         }
         let refusal = retained.refusal.or_else(|| {
@@ -114,19 +151,25 @@ pub(crate) fn route(
         if let Some(code) = refusal {
             return Ok((Published::Done(code), None, None));
         }
-        let reserved = reserved.attach(&cluster);
-        let published = match (sender.connection.zip(sender.receive), sequence) {
-            (Some((connection, packet_id)), Some(sequence)) => route_via_outbox(
-                &node,
-                &message,
-                (&publisher, connection, packet_id),
-                &matches,
-                (reserved, retained.place),
-                sequence,
-            ),
-            _ => route_now(&node, &message, &matches, reserved, sequence),
+        let published = {
+            let reserved = reserved.attach(&cluster);
+            match (sender.connection.zip(sender.receive), sequence) {
+                (Some((connection, packet_id)), Some(sequence)) => route_via_outbox(
+                    &node,
+                    &message,
+                    (&publisher, connection, packet_id),
+                    &matches,
+                    (reserved, retained.place),
+                    sequence,
+                ),
+                _ => route_now(&node, &message, &matches, reserved, sequence),
+            }
         };
-        drop((turn, charge));
+        drop(turn);
+        if is_late {
+            retaining.await;
+        }
+        drop(charge);
         Ok((published, retained.visible, disk))
     });
     Published::Stored(Box::pin(async move {
@@ -202,6 +245,21 @@ impl Retention {
         }
     }
 
+    /// A single node retains messages in the order of their submission, unless a large payload is
+    /// overtaken. So an answer follows the message there even if it is routed first.
+    fn qos0_wait_max(&self, cluster: &Cluster, message: &Message) -> Duration {
+        let shard = ShardId::of(&message.topic, cluster.shards());
+        let is_in_order = matches!(self, Self::Submitted(_))
+            && !cluster.has_peers()
+            && (cluster.local_shards().get(usize::from(shard.0)))
+                .is_some_and(|shard| shard.submitter.bulk_span_ms().is_none());
+        if is_in_order {
+            SINGLE_NODE_WAIT_MAX
+        } else {
+            WAIT_MAX
+        }
+    }
+
     async fn finish(self, cluster: &Cluster, sender: &Sender) -> Result<Retained, SubmitError> {
         let (message, by_outbox, before, mut unconsumed, place) = match self {
             Self::Submitted(applied) => return applied.await,
@@ -214,11 +272,19 @@ impl Retention {
             } => (message, by_outbox, before, unconsumed, place),
         };
         let message = &message;
+        let incarnation = cluster.incarnation();
         if OptionFuture::from(before).await.is_some() {
             unconsumed.add_own(cluster, message);
         }
-        let waited = timeout(WAIT_MAX, unconsumed.wait(cluster, message)).await;
-        if !matches!(waited, Ok(Ok(()))) {
+        let waiting = unconsumed.wait(cluster, message);
+        let may_submit = if message.qos == QoS::AtMostOnce {
+            // Nobody repeats it, so it is retained even if an outbox cannot be read.
+            let _ = waiting.await;
+            cluster.incarnation() == incarnation
+        } else {
+            matches!(timeout(WAIT_MAX, waiting).await, Ok(Ok(())))
+        };
+        if !may_submit {
             // Before the place is dropped, so that no later message is retained.
             sender.sequence.as_ref().inspect(|it| it.mark_broken());
             return Err(SubmitError::Unavailable);

@@ -9,7 +9,7 @@ use crate::actor::context::ServerContext;
 use crate::actor::mailbox::clock;
 use crate::cluster::PublishSequence;
 use crate::mqtt::{Message, QoS};
-use crate::replica::{ShardId, State};
+use crate::replica::{Command, ShardId, State};
 use crate::signal::namespace::TOPIC_BYTES_MAX;
 use crate::signal::sparkplug::{CERTIFICATES, Certificate, certificate_of, split_prefix};
 
@@ -70,12 +70,20 @@ pub(crate) fn with_certificate(
     let Published::Stored(certificate) = publish(node, &certificate, false, Some(sequence)) else {
         return birth;
     };
+    // A single node retains a QoS 0 message without a flush, which an acknowledgement needs.
+    let to_flush = (node.cluster())
+        .filter(|cluster| message.qos != QoS::AtMostOnce && !cluster.has_peers())
+        .map(|cluster| (cluster.clone(), certificate_shard(node, &message.topic)));
     Published::Stored(Box::pin(async move {
         let code = match birth {
             Published::Done(code) => code,
             Published::Stored(stored) => stored.await?,
         };
-        certificate.await.map(|_| code)
+        certificate.await?;
+        if let Some((cluster, shard)) = to_flush {
+            cluster.submit(shard, Command::no_op()).await?;
+        }
+        Ok(code)
     }))
 }
 

@@ -293,7 +293,7 @@ impl Client {
                 .node()
                 .memory()
                 .storing
-                .charge(message.payload.len()),
+                .charge(message.memory_bytes()),
         )
     }
 

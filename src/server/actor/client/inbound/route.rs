@@ -215,15 +215,11 @@ impl Client {
     ) -> Storing {
         let bytes = message.memory_bytes().min(COUNTED_BYTES_MAX);
         self.inbound.storing_bytes += bytes;
+        let storing = &self.local.node().memory().storing;
         Storing {
             ticket: *ticket,
             bytes,
-            _charge: self
-                .local
-                .node()
-                .memory()
-                .storing
-                .charge(message.payload.len()),
+            _charge: storing.charge(message.memory_bytes()),
         }
     }
 
