@@ -1,11 +1,12 @@
 //! Tests of `mqtt/retained-messages/max-messages` and `max-bytes`, which HiveMQ does not have.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use troupemq_mqtt::packet::Publish;
 use troupemq_mqtt::{QoS, ReasonCode};
 
-use crate::harness::client::{Client, Options, publish, user_property};
+use crate::harness::client::{Client, Gone, Options, publish, user_property};
 use crate::harness::config::Config;
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
@@ -239,6 +240,56 @@ async fn a_message_that_is_delivered_but_not_retained_removes_the_older_value() 
     wait_gauge(&node, RETAINED, 0);
     // A subscriber keeps the newer value, and gets no deletion as a correction.
     assert!(live.try_message(CORRECTION).await.is_err());
+}
+
+#[tokio::test]
+async fn a_limit_on_queues_refuses_an_mqtt_3_message_even_if_it_cannot_be_retained() {
+    let _permit = acquire(Weight::Node);
+    let one_message = "<queued-messages><max-queue-size>1</max-queue-size>\
+        <strategy>reject</strategy></queued-messages>";
+    let few_bytes = "<resources><stored-max-bytes>1MiB</stored-max-bytes></resources>";
+    let payload = vec![b'x'; 600_000];
+    for (queues, more) in [(one_message, ""), ("", few_bytes)] {
+        let node = Node::ready(Config {
+            mqtt: format!(
+                "<retained-messages><max-bytes>300</max-bytes></retained-messages>{queues}"
+            ),
+            more: more.to_owned(),
+            ..Config::default()
+        });
+        let mut first = Client::connect(node.mqtt(), &Options::v5("first")).await;
+        first
+            .publish_retained("r/0", b"older", QoS::AtLeastOnce)
+            .await;
+        let mut away = Client::connect(node.mqtt(), &Options::v5("away").persistent()).await;
+        away.subscribe("r/0", QoS::ExactlyOnce).await;
+        away.message().await;
+        away.ping().await;
+        away.disconnect().await;
+        let code = first.publish("r/0", &payload, QoS::AtLeastOnce).await;
+        assert_eq!(code, ReasonCode::Success);
+        wait::until_async("the queue is full", SOON, async || {
+            let code = first.publish("r/0", &payload, QoS::AtLeastOnce).await;
+            (code == ReasonCode::QuotaExceeded).then_some(())
+        })
+        .await;
+        for options in [Options::v3("old"), Options::v3("old kept").persistent()] {
+            for qos in [QoS::AtLeastOnce, QoS::ExactlyOnce] {
+                for retain in [false, true] {
+                    let mut publisher = Client::connect(node.mqtt(), &options).await;
+                    let packet = Publish {
+                        retain,
+                        ..publish("r/0", &payload, qos)
+                    };
+                    let answer = publisher.try_publish(packet).await;
+                    assert_matches!(answer, Err(Gone::Closed(_)), "{qos:?} {retain}");
+                }
+            }
+        }
+        assert_eq!(retained(&node, "r/0").await, ["r/0=older"]);
+        let unretained = r#"troupemq_publishes_refused_total{reason="retained-limit"}"#;
+        assert_eq!(node.metric(unretained), 0.0);
+    }
 }
 
 #[tokio::test]

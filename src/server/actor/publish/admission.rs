@@ -230,8 +230,13 @@ pub(crate) fn admit<'a>(
         }
         Err(limit) => match storage_to_omit(limit, message, request) {
             Some(Storage::Retention) => {
-                raise_not_retained(node, message, limit);
-                accept_without_retention(node, cluster, message, matches, request, early_drops)
+                let admission =
+                    accept_without_retention(node, cluster, message, matches, request, early_drops);
+                // A limit on queues may still refuse it, and its publisher then repeats it.
+                if matches!(admission, Admission::Accept(_)) {
+                    raise_not_retained(node, message, limit);
+                }
+                admission
             }
             Some(Storage::Queues) => accept_without_queues(node, cluster, message, matches, limit),
             None => refuse(node, message, matches, request, limit),
