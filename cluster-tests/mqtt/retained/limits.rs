@@ -215,7 +215,9 @@ async fn a_message_that_is_delivered_but_not_retained_removes_the_older_value() 
                 .publish_retained(topic, b"older", QoS::AtLeastOnce)
                 .await;
             wait_gauge(&node, RETAINED, 1);
-            let code = publisher.publish_retained(topic, large.as_bytes(), qos).await;
+            let code = publisher
+                .publish_retained(topic, large.as_bytes(), qos)
+                .await;
             assert_eq!(code, ReasonCode::Success);
             wait_gauge(&node, RETAINED, 0);
             publisher.disconnect().await;

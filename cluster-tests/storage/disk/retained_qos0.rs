@@ -37,7 +37,9 @@ async fn a_stalled_disk_neither_delays_nor_disconnects_the_publisher_on_a_single
     let mut gateway = Client::connect(node.mqtt(), &Options::v3("gateway")).await;
     let mut other = Client::connect(node.mqtt(), &Options::v3("other")).await;
     disks.stall(0);
-    gateway.publish_retained("heard/state", b"", AtMostOnce).await;
+    gateway
+        .publish_retained("heard/state", b"", AtMostOnce)
+        .await;
     assert_eq!(hub.line().await, "heard/state ");
     // It needs a flush, so no later command is applied.
     let durable = Publish {

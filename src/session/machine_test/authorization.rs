@@ -360,14 +360,8 @@ fn with_refuse_a_denied_message_or_will_leaves_the_connection_open() {
         assert_matches!(&effects[..], [crate::Effect::Register(registration)] if registration.will.is_none());
         rig.register(Ok(Registered::default()));
         assert!(rig.publish(publish("t", Q0, 0)).is_empty());
-        assert_eq!(
-            briefs(&rig.publish(publish("t", Q1, 1))),
-            ["PUBACK 1 87"]
-        );
-        assert_eq!(
-            briefs(&rig.publish(publish("t", Q2, 2))),
-            ["PUBREC 2 87"]
-        );
+        assert_eq!(briefs(&rig.publish(publish("t", Q1, 1))), ["PUBACK 1 87"]);
+        assert_eq!(briefs(&rig.publish(publish("t", Q2, 2))), ["PUBREC 2 87"]);
         assert!(rig.machine.wants_input());
         assert_eq!(rig.machine.take_reports().unwrap().denials.len(), 4);
     }

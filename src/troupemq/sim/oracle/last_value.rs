@@ -90,11 +90,13 @@ impl LastValues {
             .map(|topic| (topic, String::new()));
         // A message that is sent again is retained again.
         let is_older = |label: &str, last: &Value| {
-            message_of(label).zip(last.message).is_some_and(|(stored, last)| {
-                stored < last
-                    && messages[stored].sends <= 1
-                    && messages[stored].publisher == messages[last].publisher
-            })
+            message_of(label)
+                .zip(last.message)
+                .is_some_and(|(stored, last)| {
+                    stored < last
+                        && messages[stored].sends <= 1
+                        && messages[stored].publisher == messages[last].publisher
+                })
         };
         let stored = (retained.iter()).map(|it| (&*it.topic, payload::split(&it.payload).0));
         // A stored value replaces the empty label of a deletion.
