@@ -243,16 +243,13 @@ async fn a_client_is_limited_to_the_permissions_of_its_role() {
                 "{qos:?}"
             );
             let acknowledged = packet.and_then(|id| client.session.acknowledged.remove(&id));
-            let code = if version.is_v5() {
-                ReasonCode::NotAuthorized
-            } else {
-                ReasonCode::Success
+            let expected = match (qos, version.is_v5()) {
+                // MQTT 3 has its PUBREC, and gets PUBCOMP on the next connection.
+                (QoS::AtMostOnce, _) | (QoS::ExactlyOnce, false) => None,
+                (QoS::AtLeastOnce, false) => Some(ReasonCode::Success),
+                (_, true) => Some(ReasonCode::NotAuthorized),
             };
-            assert_eq!(
-                acknowledged,
-                (qos != QoS::AtMostOnce).then_some(code),
-                "{qos:?}"
-            );
+            assert_eq!(acknowledged, expected, "{qos:?}");
         }
         let (code, _) = refusal(&node, &ann(version).will("dev/bob/will", "x", 0)).await;
         assert_eq!(code, ReasonCode::NotAuthorized);

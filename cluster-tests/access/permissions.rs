@@ -189,8 +189,12 @@ async fn a_publish_that_is_denied_is_reported_by_its_acknowledgement_and_by_disc
                 ..publish(topic, b"x", qos)
             };
             let v5 = |code| if version.is_v5() { code } else { None };
-            let code = v5(denied).unwrap_or(ReasonCode::Success);
-            let acknowledged = (qos != QoS::AtMostOnce).then_some(code);
+            let acknowledged = match qos {
+                QoS::AtMostOnce => None,
+                QoS::AtLeastOnce => v5(denied).or(Some(ReasonCode::Success)),
+                // MQTT 3 has its PUBREC, and gets PUBCOMP on the next connection.
+                QoS::ExactlyOnce => v5(denied),
+            };
             if allowed {
                 client.try_publish(packet).await.expect("acknowledged");
                 client.ping().await;

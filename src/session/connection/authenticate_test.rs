@@ -580,7 +580,7 @@ fn publishing_is_limited_by_the_role() {
             };
             assert_eq!(briefs(&rig.publish(packet("a/b", 9))), ["publish a/b as 1"]);
             rig.published(1, ReasonCode::Success);
-            let sent = Some(ack.to_owned()).filter(|ack| version.is_v5() && !ack.is_empty());
+            let sent = Some(ack.to_owned()).filter(|ack| !ack.is_empty());
             let want: Vec<_> = sent.into_iter().chain(ends.clone()).collect();
             assert_eq!(
                 briefs(&rig.publish(packet("b", 1))),
