@@ -248,7 +248,7 @@ async fn a_message_that_is_delivered_but_not_retained_removes_the_older_value() 
 async fn a_limit_on_queues_refuses_an_mqtt_3_message_even_if_it_cannot_be_retained() {
     let _permit = acquire(Weight::Node);
     let one_message = "<queued-messages><max-queue-size>1</max-queue-size>\
-        <strategy>reject</strategy></queued-messages>";
+        <strategy>reject</strategy><grace-period>0</grace-period></queued-messages>";
     let few_bytes = "<resources><stored-max-bytes>1MiB</stored-max-bytes></resources>";
     let payload = vec![b'x'; 600_000];
     for (queues, more) in [(one_message, ""), ("", few_bytes)] {

@@ -12,7 +12,6 @@ use crate::harness::client::{Client, Gone, Options, publish};
 use crate::harness::config::Config;
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
-use crate::harness::trio::Trio;
 use crate::harness::{QUIET, SOON};
 
 fn single_node() -> (Node, Disks) {
@@ -106,23 +105,33 @@ async fn five_messages_a_second_take_at_most_one_flush_a_second_on_a_single_node
     assert!(reading >= MESSAGES / 2, "{reading}");
 }
 
-#[tokio::test]
-async fn a_stalled_node_of_a_cluster_delivers_what_it_has_read_and_sends_its_clients_away() {
-    let mut trio = Trio::new(Weight::Cluster, |_| {});
-    let disks = Disks::of(&mut trio);
-    trio.start_all();
-    let mut hub = Client::subscribed(trio.mqtt(0), &Options::v5("hub"), &["#"]).await;
-    let mut gateway = Client::connect(trio.mqtt(2), &Options::v5("gateway")).await;
-    disks.stall(2);
-    gateway.publish_retained("state", b"on", AtMostOnce).await;
-    gateway.publish("press", b"x", AtMostOnce).await;
-    let gone = loop {
-        if let Err(gone) = gateway.step(3 * SOON).await {
-            break gone;
-        }
-    };
-    assert_ne!(gone, Gone::Timeout);
-    disks.restore(2);
-    assert_eq!(hub.line().await, "state on");
-    assert_eq!(hub.line().await, "press x");
+mod cluster {
+    use super::*;
+    use crate::harness::trio::Trio;
+    use crate::harness::wait;
+
+    #[tokio::test]
+    async fn a_stalled_node_delivers_what_it_has_read_and_sends_its_clients_away() {
+        let mut trio = Trio::new(Weight::Cluster, |_| {});
+        let disks = Disks::of(&mut trio);
+        trio.start_all();
+        let mut hub = Client::subscribed(trio.mqtt(0), &Options::v5("hub"), &["#"]).await;
+        let mut gateway = Client::connect(trio.mqtt(2), &Options::v5("gateway")).await;
+        disks.stall(2);
+        gateway.publish_retained("state", b"on", AtMostOnce).await;
+        gateway.publish("press", b"x", AtMostOnce).await;
+        // The node falls behind only if there is more to apply.
+        wait::until_async("the gateway is sent away", 3 * SOON, async || {
+            let reading = Publish {
+                retain: true,
+                ..publish("reading", b"x", AtMostOnce)
+            };
+            let _ = gateway.start_publish(reading).await;
+            matches!(gateway.step(QUIET).await, Err(Gone::Closed(_))).then_some(())
+        })
+        .await;
+        disks.restore(2);
+        assert_eq!(hub.line().await, "state on");
+        assert_eq!(hub.line().await, "press x");
+    }
 }
