@@ -225,7 +225,7 @@ fn apply_settings(node: &ServerContext, message: &mut Message) -> Result<(), Pub
         "a property has more than 65,535 bytes, or contains U+0000"
     } else if message.payload.len() + message.topic.len() > settings.max_packet_size_bytes as usize
     {
-        "the message is larger than <max-packet-size>"
+        "the message is larger than <max-packet-size>, or than a quarter of the node's memory"
     } else if message.retain && !settings.retained_messages {
         "retained messages are turned off"
     } else {
