@@ -8,17 +8,13 @@ use std::sync::Arc;
 
 use rcgen::{CertificateParams, KeyPair, PKCS_ECDSA_P256_SHA256};
 use tokio_rustls::rustls::client::Resumption;
-use tokio_rustls::rustls::client::danger::{
-    HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier,
-};
-use tokio_rustls::rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer, ServerName, UnixTime};
+use tokio_rustls::rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use tokio_rustls::rustls::server::NoServerSessionStorage;
-use tokio_rustls::rustls::{
-    ClientConfig, DigitallySignedStruct, Error, ServerConfig, SignatureScheme,
-};
+use tokio_rustls::rustls::{Error, ServerConfig};
 
 use super::legacy::LegacyVerifier;
 use super::revocation::RevocationLists;
+use super::verify::{Exceptions, client_builder};
 use super::{NodeConfig, names, server};
 
 /// The only name in the certificate. It tells a peer that this node has none from a CA.
@@ -44,70 +40,24 @@ impl NodeConfig {
 
         let (provider, versions) = server::provider_for(&[], false, true);
         let algorithms = provider.signature_verification_algorithms;
-        let verifier = AnyCertificate {
-            signatures: LegacyVerifier::new(&[], RevocationLists::default(), algorithms),
-            schemes: algorithms.supported_schemes(),
-        };
         let mut server = ServerConfig::builder_with_provider(Arc::clone(&provider))
             .with_protocol_versions(&versions)?
             .with_no_client_auth()
             .with_single_cert(vec![certificate.der().clone()], key.into())?;
         server.session_storage = Arc::new(NoServerSessionStorage {});
         server.send_tls13_tickets = 0;
-        let mut client = ClientConfig::builder_with_provider(provider)
-            .with_protocol_versions(&versions)?
-            .dangerous()
-            .with_custom_certificate_verifier(Arc::new(verifier))
-            .with_no_client_auth();
+        // A peer that has a certificate may have one that webpki cannot parse.
+        let exceptions = Exceptions::Legacy {
+            legacy: LegacyVerifier::new(&[], RevocationLists::default(), algorithms),
+            common_name_counts: false,
+        };
+        let mut client =
+            client_builder(provider, &versions, None, exceptions, false)?.with_no_client_auth();
         client.resumption = Resumption::disabled();
         client.enable_sni = false;
         Ok(Self {
             server: Arc::new(server),
             client: Arc::new(client),
         })
-    }
-}
-
-/// Accepts any certificate whose key has signed the handshake.
-#[derive(Debug)]
-struct AnyCertificate {
-    signatures: LegacyVerifier,
-    schemes: Vec<SignatureScheme>,
-}
-
-impl ServerCertVerifier for AnyCertificate {
-    fn verify_server_cert(
-        &self,
-        _: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
-        _: &[u8],
-        _: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.signatures
-            .verify_tls12_signature(message, certificate, signed)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.signatures
-            .verify_tls13_signature(message, certificate, signed)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.schemes.clone()
     }
 }
