@@ -328,6 +328,18 @@ fn values_that_cannot_work_are_refused_with_a_message_that_helps() {
         ),
         ("tenants: {maxConnections: 5}", "need tenants.mountPoint"),
         (
+            "tenants: {mountPoint: 't/${{attr.team}}/'}",
+            "set tenants.usersWithoutPrefix",
+        ),
+        (
+            "tls: {enabled: true, secretName: a, clientAuthentication: REQUIRED}\nauthentication: {clientCertificate: {enabled: true}}",
+            "set authentication.clientCertificate.withoutPermissions",
+        ),
+        (
+            "authentication: {postgresql: {enabled: true, existingSecret: a, passwordQuery: b}}",
+            "set authentication.postgresql.withoutPermissions",
+        ),
+        (
             "http: {port: 1883}",
             "port 1883 is used by both mqtt and http.port",
         ),

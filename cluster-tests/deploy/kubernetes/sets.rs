@@ -144,12 +144,12 @@ pub const SETS: &[Set] = &[
         "TLS beside plain listeners, clients with certificates",
         "
 tls: {enabled: true, only: false, secretName: broker-tls, clientAuthentication: REQUIRED}
-authentication: {clientCertificate: {enabled: true, userName: SUBJECT_ALTERNATIVE_NAME}}
+authentication: {clientCertificate: {enabled: true, userName: SUBJECT_ALTERNATIVE_NAME, withoutPermissions: ALL}}
 ",
     ),
     set(
         "built-in users",
-        "authentication: {builtIn: {enabled: true}, sessionOwnership: true}\nrestApi: {enabled: true}",
+        "authentication: {builtIn: {enabled: true}, sessionOwnership: false}\nrestApi: {enabled: true}",
     ),
     set("cert-manager", CERT_MANAGER),
     set("TLS between nodes", CLUSTER_TLS),

@@ -51,7 +51,8 @@ listeners:
     # -- URL path, also used for secure WebSocket.
     path: /mqtt
     # -- Origins of the web pages that may connect, with and without TLS, such as
-    # https://app.example.com. Empty allows all. Clients that send no origin can always connect.
+    # https://app.example.com. Empty allows all if clients need a password or token, and otherwise
+    # only the broker's own host. Clients that send no origin can always connect.
     allowedOrigins: []
     # -- Reads the client address from a PROXY header, with and without TLS. It needs trustedProxies.
     proxyProtocol: false
@@ -175,7 +176,7 @@ authentication:
   # -- Name of the generated user, who can publish, subscribe and read all add-on topics.
   user: operator
   # -- Refuses a client whose ID has a session of another user; see docs/access.md.
-  sessionOwnership: false
+  sessionOwnership: true
   # -- What a PUBLISH without permission causes: `disconnect`, or `refuse`, which keeps the connection.
   onDeniedPublish: disconnect
   builtIn:
@@ -187,6 +188,9 @@ authentication:
     enabled: false
     # -- Certificate field used as the user name: COMMON_NAME or SUBJECT_ALTERNATIVE_NAME.
     userName: COMMON_NAME
+    # -- What a client may do if nothing else gives it permissions: NONE or ALL. It is required in
+    # that case.
+    withoutPermissions: ""
   # Logins from a table, beside the users above; see docs/postgresql.md.
   postgresql:
     # -- Asks the database. It needs `passwordQuery`, and `existingSecret` or `url`.
@@ -195,7 +199,8 @@ authentication:
     existingSecret: ""
     # -- The key of the URL in that Secret.
     urlKey: url
-    # -- A URL without a password, instead of that in the Secret.
+    # -- A URL without a password, instead of that in the Secret. Either needs an sslmode, such as
+    # ?sslmode=verify-full.
     url: ""
     # -- The key of the password in that Secret, if the URL has none.
     passwordKey: ""
@@ -203,8 +208,11 @@ authentication:
     filesSecret: ""
     # -- Returns the password hash of the user $1.
     passwordQuery: ""
-    # -- Returns the permissions of the user $1. If empty, each user may do everything.
+    # -- Returns the permissions of the user $1. If empty, set withoutPermissions.
     permissionsQuery: ""
+    # -- What a client may do if nothing else gives it permissions: NONE or ALL. It is required in
+    # that case.
+    withoutPermissions: ""
     # -- Extra elements inside <postgresql>.
     extraConfig: ""
     # -- TCP ports that the NetworkPolicy opens for outgoing connections.
@@ -220,7 +228,7 @@ tenants:
   # refused, and so is the generated user, so `helm test` then needs tests.loginSecret.
   mountPoint: ""
   # -- The only users that may have no prefix, and so can reach all tenants. An empty list allows none.
-  # Null allows every login whose attribute is empty.
+  # A mountPoint with a placeholder needs it.
   usersWithoutPrefix: null
   # -- Lets all tenants share one set of client IDs, as in EMQX and Mosquitto.
   shareClientIds: false
@@ -300,7 +308,8 @@ postgresql:
   existingSecret: ""
   # -- The key of the URL in that Secret.
   urlKey: url
-  # -- A URL without a password, instead of that in the Secret.
+  # -- A URL without a password, instead of that in the Secret. Either needs an sslmode, such as
+  # ?sslmode=verify-full.
   url: ""
   # -- The key of the password in that Secret, if the URL has none.
   passwordKey: ""

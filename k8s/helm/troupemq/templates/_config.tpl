@@ -229,6 +229,9 @@ with your own users or authenticators, so those get the minimum.
             {{- if .Values.authentication.clientCertificate.enabled }}
             <client-certificate>
                 <user-name>{{ .Values.authentication.clientCertificate.userName }}</user-name>
+                {{- with .Values.authentication.clientCertificate.withoutPermissions }}
+                <without-permissions>{{ . }}</without-permissions>
+                {{- end }}
             </client-certificate>
             {{- end }}
             {{- if (.Values.authentication.postgresql).enabled }}
@@ -238,13 +241,16 @@ with your own users or authenticators, so those get the minimum.
                 {{- with .Values.authentication.postgresql.permissionsQuery }}
                 <permissions-query>{{ . | trim | html }}</permissions-query>
                 {{- end }}
+                {{- with .Values.authentication.postgresql.withoutPermissions }}
+                <without-permissions>{{ . }}</without-permissions>
+                {{- end }}
             </postgresql>
             {{- end }}
             {{- with .Values.authentication.extraConfig }}{{ . | trim | nindent 12 }}{{ end }}
         </authentication>
-        {{- if .Values.authentication.sessionOwnership }}
+        {{- if eq (toString .Values.authentication.sessionOwnership) "false" }}
         <session-ownership>
-            <enabled>true</enabled>
+            <enabled>false</enabled>
         </session-ownership>
         {{- end }}
         {{- end }}

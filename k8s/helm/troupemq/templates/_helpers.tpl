@@ -256,6 +256,15 @@ all
 {{- fail "monitoring.serviceMonitor.port is metrics, but prometheus.enabled is false: set prometheus.enabled=true or monitoring.serviceMonitor.port=http" -}}
 {{- end -}}
 {{- end -}}
+{{- $login := .Values.authentication -}}
+{{- if not (or $login.anonymous (contains "<authorize" ($login.extraConfig | default ""))) -}}
+{{- if and $login.clientCertificate.enabled (not (or $login.clientCertificate.withoutPermissions ($login.builtIn).enabled (include "troupemq.hasUsers" .))) -}}
+{{- fail "nothing gives a certificate its permissions: enable authentication.builtIn, or set authentication.clientCertificate.withoutPermissions to ALL" -}}
+{{- end -}}
+{{- if and ($login.postgresql).enabled ($login.postgresql).passwordQuery (not (or ($login.postgresql).permissionsQuery ($login.postgresql).withoutPermissions)) -}}
+{{- fail "nothing gives a PostgreSQL login its permissions: set authentication.postgresql.permissionsQuery, or set authentication.postgresql.withoutPermissions to ALL" -}}
+{{- end -}}
+{{- end -}}
 {{- $ports := dict -}}
 {{- $all := include "troupemq.podPorts" . | fromYamlArray -}}
 {{- with include "troupemq.localApiPort" . }}{{ $all = append $all (dict "name" "restApi.localPort" "port" .) }}{{ end -}}

@@ -362,6 +362,9 @@ HTTPS, because the certificate need not name localhost, and its Secret need not 
 {{- if and .mountPoint (or (($.Values.kubemq).grpc).enabled (($.Values.kubemq).mqtt).enabled) -}}
 {{- fail "tenants.mountPoint cannot be combined with kubemq, whose channels all tenants would share: set only one" -}}
 {{- end -}}
+{{- if and (contains "${{" (.mountPoint | default "")) (not (kindIs "slice" .usersWithoutPrefix)) -}}
+{{- fail "tenants.mountPoint has a placeholder: set tenants.usersWithoutPrefix to the users that may reach all tenants, or to []" -}}
+{{- end -}}
 {{- if and (or .shareClientIds .maxConnections) (not .mountPoint) -}}
 {{- fail "tenants.shareClientIds and tenants.maxConnections need tenants.mountPoint" -}}
 {{- end -}}

@@ -150,8 +150,6 @@ const SECURITY: &str = "
     <security>
         <!-- Every client must log in. Add users in the console, or with `troupemq user add`. -->
         <authentication><built-in/></authentication>
-        <!-- No user can take over the session of another. -->
-        <session-ownership><enabled>true</enabled></session-ownership>
     </security>";
 
 const LOCAL_API: &str = "
