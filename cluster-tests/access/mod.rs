@@ -5,6 +5,7 @@ pub mod http_auth;
 mod http_authorization;
 mod jwt;
 mod logins;
+mod old_passwords;
 mod permission_cases;
 mod permissions;
 mod sso;

@@ -377,8 +377,8 @@ async fn a_client_behind_a_proxy_is_throttled_and_logged_by_its_own_address() {
         .relay(broker)
         .await
     };
-    let wrong = Options::v5("c").username("u").password("wrong");
-    for _ in 0..5 {
+    for guess in ["a", "b", "c", "d", "e"] {
+        let wrong = Options::v5("c").username("u").password(guess);
         assert_eq!(
             refused(behind("192.0.2.1").await, &wrong).await,
             ReasonCode::NotAuthorized

@@ -439,7 +439,7 @@ fn mqtt_3_1_ignores_flags_that_have_no_effect() {
 }
 
 #[test]
-fn return_codes_are_mapped_as_hivemq_maps_them() {
+fn each_reason_code_has_its_return_code() {
     for byte in 0..=u8::MAX {
         let Some(code) = ReasonCode::from_byte(byte) else {
             continue;
@@ -447,7 +447,7 @@ fn return_codes_are_mapped_as_hivemq_maps_them() {
         let expected = match byte {
             0x84 => Some(1),
             0x85 => Some(2),
-            0x88 | 0x89 | 0x9C | 0x9D => Some(3),
+            0x88 | 0x89 | 0x9C | 0x9D | 0x9F => Some(3),
             0x86 | 0x8C => Some(4),
             0x80..=0x83 => None,
             0x87.. => Some(5),

@@ -713,7 +713,7 @@ fn mqtt_3_return_codes_are_those_of_the_table() {
         (C::NotAuthorized, Some(5)),
         (C::Banned, Some(5)),
         (C::QuotaExceeded, Some(5)),
-        (C::ConnectionRateExceeded, Some(5)),
+        (C::ConnectionRateExceeded, Some(3)),
         (C::UnspecifiedError, None),
         (C::ImplementationSpecificError, None),
     ];

@@ -18,6 +18,8 @@ pub fn v3_return_code(code: ReasonCode) -> Option<u8> {
         ReasonCode::ClientIdentifierNotValid => Some(IDENTIFIER_REJECTED),
         ReasonCode::ServerUnavailable
         | ReasonCode::ServerBusy
+        // Some clients never retry after "not authorized".
+        | ReasonCode::ConnectionRateExceeded
         | ReasonCode::UseAnotherServer
         | ReasonCode::ServerMoved => Some(SERVER_UNAVAILABLE),
         ReasonCode::BadUserNameOrPassword | ReasonCode::BadAuthenticationMethod => {

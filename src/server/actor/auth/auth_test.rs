@@ -65,14 +65,14 @@ async fn outcome(
 async fn only_a_user_that_keeps_failing_is_refused_without_a_check() {
     let service = service();
     let here = [192, 0, 2, 1];
-    for _ in 0..5 {
+    for guess in ["a", "b", "c", "d", "e"] {
         assert_eq!(
-            outcome(&service, "u", "wrong", here).await,
+            outcome(&service, "u", guess, here).await,
             Some(ReasonCode::NotAuthorized)
         );
     }
     assert_eq!(
-        outcome(&service, "u", "wrong", here).await,
+        outcome(&service, "u", "right", here).await,
         Some(ReasonCode::ConnectionRateExceeded)
     );
     assert_eq!(
@@ -196,9 +196,9 @@ async fn nameless_clients_behind_one_address_do_not_fail_for_each_other() {
         }
         .verdict
     };
-    for _ in 0..5 {
+    for guess in ["a", "b", "c", "d", "e"] {
         assert_eq!(
-            outcome(of("a", "wrong")).await,
+            outcome(of("a", guess)).await,
             Verdict::Refuse(Refusal::CREDENTIALS)
         );
     }
@@ -238,12 +238,19 @@ async fn failures_by_method_or_by_user_name_are_throttled_too() {
         method: Some("SCRAM-SHA-256".into()),
         ..of(client_id)
     };
+    let with_user_name = |client_id: &str, n| Request {
+        user_name: Some("fleet".into()),
+        ..by_method(client_id, n)
+    };
     let by_user_name = |client_id: &str, n: usize| Request {
         user_name: Some(format!("ey{n}.e30.AAAA").into()),
         ..of(client_id)
     };
-    let cases: [(bool, &dyn Fn(&str, usize) -> Request); 2] =
-        [(false, &by_method), (true, &by_user_name)];
+    let cases: [(bool, &dyn Fn(&str, usize) -> Request); 3] = [
+        (false, &by_method),
+        (false, &with_user_name),
+        (true, &by_user_name),
+    ];
     for (in_user_name, request) in cases {
         let chain = Chain::new(
             vec![Box::new(RefuseAll {

@@ -60,7 +60,7 @@ use crate::actor::findings::{Findings, RefusalCause};
 use crate::actor::mailbox::clock;
 use crate::actor::mailbox::messages::{ClientItem, ClientMailbox};
 use crate::auth::built_in::{BuiltInUsers, UserRecord};
-use crate::auth::failures::Failures;
+use crate::auth::failures::{CredentialKeys, Failures};
 use crate::auth::jwt::is_token;
 use crate::auth::mosquitto::{MosquittoPolicy, SessionAcls};
 use crate::auth::principal::Refreshed;
@@ -153,7 +153,7 @@ struct Subject {
     credential_bytes: usize,
     address_key: u64,
     /// Set if the client presents credentials that could be guessed by repeated attempts.
-    user_key: Option<u64>,
+    credential_keys: Option<CredentialKeys>,
     /// The password is a token.
     has_token: bool,
     /// Set when a SCRAM exchange has named the user.
@@ -336,7 +336,7 @@ impl AuthService {
         // Callers with tokens share a client id, and behind a proxy also an address. One's expired
         // token must not block the others. The delay for the address still applies.
         if login.subject.user_name.is_none() {
-            login.subject.user_key = None;
+            login.subject.credential_keys = None;
         }
         match login.first_step(request).outcome().await.verdict {
             Verdict::Accept { principal, .. } => Ok((principal, login.remote())),
@@ -488,10 +488,18 @@ impl AuthService {
             .filter(|name| self.may_log_user_name(name));
         // Without a user name, failures count per client id, so that anonymous clients behind one
         // address do not block each other. The same goes for a token in the user name, or each
-        // attempt would count as a new user.
-        let nameless = user_name.is_none().then_some(&request.client_id);
-        let proves = request.password.is_some() || request.method.is_some() || in_user_name;
-        let user_key = proves.then(|| self.keys.hash_one((network, user_name, nameless)));
+        // attempt would count as a new user. It also goes for SCRAM, which names its user later, and
+        // whose old password looks new in each attempt.
+        let has_method = request.method.is_some();
+        let is_nameless = user_name.is_none() || (has_method && request.password.is_none());
+        let client_id = is_nameless.then_some(&request.client_id);
+        let proves = request.password.is_some() || has_method || in_user_name;
+        let credential_keys = proves.then(|| {
+            let user = self.keys.hash_one((network, user_name, client_id));
+            let password = request.password.as_ref().filter(|_| !has_method);
+            let password = password.map(|it| self.keys.hash_one((user, &request.user_name, it)));
+            CredentialKeys { user, password }
+        });
         let subject = Subject {
             address: address.map(|address| address.to_canonical().to_string().into()),
             client_id: request.client_id.clone(),
@@ -500,7 +508,7 @@ impl AuthService {
             user_name: user_name.cloned(),
             credential_bytes: credential_bytes(request),
             address_key: self.keys.hash_one(network),
-            user_key,
+            credential_keys,
             has_token: request
                 .password
                 .as_deref()
@@ -548,12 +556,12 @@ impl AuthService {
             return Duration::ZERO;
         }
         // An attempt that was blocked without a check does not count against the user again.
-        let user = subject
-            .user_key
+        let keys = subject
+            .credential_keys
             .filter(|_| refusal != Refusal::TOO_MANY_FAILURES);
         Duration::from_millis(self.failures.lock().failed(
             subject.address_key,
-            user,
+            keys,
             clock::now().mono_ms,
         ))
     }
@@ -587,11 +595,11 @@ impl Login {
         let Self {
             service, subject, ..
         } = self;
-        if subject.user_key.is_some_and(|user| {
+        if subject.credential_keys.is_some_and(|keys| {
             service
                 .failures
                 .lock()
-                .is_blocked(user, clock::now().mono_ms)
+                .is_blocked(keys, clock::now().mono_ms)
         }) {
             return step(
                 service,
@@ -770,10 +778,9 @@ fn conclude(service: &AuthService, subject: &Subject, answer: Answer) -> (Outcom
     let wait = match &verdict {
         Verdict::Refuse(refusal) => service.refused(subject, *refusal),
         Verdict::Accept { .. } => {
-            subject
-                .user_key
-                .into_iter()
-                .for_each(|user| service.failures.lock().succeeded(user));
+            if let Some(keys) = subject.credential_keys {
+                service.failures.lock().succeeded(keys);
+            }
             Duration::ZERO
         }
         Verdict::Continue { .. } => Duration::ZERO,
