@@ -4,6 +4,7 @@
 mod abandoned;
 #[cfg(target_os = "linux")]
 mod failover;
+mod order;
 mod refusals;
 
 use bytes::BytesMut;

@@ -18,7 +18,7 @@ use super::endpoint::Endpoint;
 use super::request::RequestFormat;
 use super::response::Reply;
 use super::settings::{AuthorizeSettings, HttpAuthSettings};
-use crate::remote_login::{Failure, Key, Order, Requests, System};
+use crate::remote_login::{Failure, Key, RequestKind, Requests, System};
 
 const DEFAULT_MEMBERS: [&str; 8] = [
     "clientid", "username", "peerhost", "listener", "topic", "action", "qos", "retain",
@@ -126,7 +126,7 @@ impl System for Service {
     const NAME: &'static str = "http-authorization";
     const CONSEQUENCE: &'static str =
         "messages and subscriptions without a cached answer are refused";
-    const ORDER: Order = Order::OldestFirst;
+    const KIND: RequestKind = RequestKind::Topic;
 
     async fn answer(&self, _: Key, body: &Bytes) -> Result<ServiceAnswer, String> {
         let answer = self.ask(body).await;

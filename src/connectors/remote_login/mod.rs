@@ -26,7 +26,7 @@ use troupemq_telemetry::{RateLimited, warn_limited};
 pub(crate) use grant::{Decision, Grant};
 use last_tenants::LastTenants;
 use pending::Outcome;
-pub(crate) use pending::{Failure, Key, Order};
+pub(crate) use pending::{Failure, Key, RequestKind};
 pub(crate) use requests::{Requests, Started, System};
 
 /// The memory of a cache entry, beside twice the size of its answer.
@@ -266,7 +266,7 @@ impl<B: Backend> System for Cached<B> {
     type Answer = Decision;
     const NAME: &'static str = B::NAME;
     const CONSEQUENCE: &'static str = "new clients are refused";
-    const ORDER: Order = Order::NewestFirst;
+    const KIND: RequestKind = RequestKind::Login;
 
     async fn answer(&self, key: Key, body: &Bytes) -> Result<Decision, String> {
         let answer = self.backend.ask(body).await;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::watch;
-use troupemq_server::actor::auth::queue::{LoginQueue, Ticket};
+use troupemq_server::actor::auth::queue::{Impatience, LoginQueue, Order, Ticket};
 
 use super::concurrency::Concurrency;
 use super::tenants::Tenants;
@@ -16,31 +16,24 @@ const WAITING_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// A keyed hash of a request.
 pub(crate) type Key = [u8; 32];
 
-/// Which request of an address gets the next turn.
-#[derive(Clone, Copy)]
-pub(crate) enum Order {
-    /// For logins, whose clients give up after a while.
-    NewestFirst,
-    /// For topics. A client may ask again as soon as it has an answer, and would otherwise keep the
-    /// others waiting.
-    OldestFirst,
+/// What the requests ask about.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum RequestKind {
+    /// The newest goes first while clients are giving up.
+    Login,
+    /// The oldest always goes first. A client may ask again as soon as it has an answer, and would
+    /// otherwise keep the others waiting.
+    Topic,
 }
 
-impl Order {
-    pub(super) fn pop<T>(self, queue: &mut LoginQueue<T>) -> Option<T> {
-        match self {
-            Self::NewestFirst => queue.pop(),
-            Self::OldestFirst => queue.pop_oldest(),
-        }
-    }
-
+impl RequestKind {
     /// The most requests that wait for a turn.
     fn waiting_max(self) -> usize {
         match self {
             // It is below the node's limit on logins in progress, which leaves capacity for logins
             // that do not need the service.
-            Self::NewestFirst => 8192,
-            Self::OldestFirst => 65_536,
+            Self::Login => 8192,
+            Self::Topic => 65_536,
         }
     }
 }
@@ -72,21 +65,20 @@ pub(super) struct Pending<T> {
     tenants: Tenants,
     prefers_tenants: bool,
     concurrency: Concurrency,
-    order: Order,
+    kind: RequestKind,
+    impatience: Impatience,
 }
 
 impl<T> Pending<T> {
-    pub(super) fn new(concurrency: Concurrency, order: Order) -> Self {
+    pub(super) fn new(concurrency: Concurrency, kind: RequestKind) -> Self {
         Self {
             entries: HashMap::new(),
-            waiting: LoginQueue::new(order.waiting_max(), WAITING_BYTES_MAX),
-            tenants: Tenants::new(
-                concurrency.clone(),
-                (order.waiting_max(), WAITING_BYTES_MAX),
-            ),
+            waiting: LoginQueue::new(kind.waiting_max(), WAITING_BYTES_MAX),
+            tenants: Tenants::new(concurrency.clone(), (kind.waiting_max(), WAITING_BYTES_MAX)),
             prefers_tenants: false,
             concurrency,
-            order,
+            kind,
+            impatience: Impatience::default(),
         }
     }
 
@@ -98,6 +90,7 @@ impl<T> Pending<T> {
         body: Bytes,
         address: Option<&str>,
     ) -> Answer<T> {
+        let order = self.impatience.order();
         let is_new = !self.entries.contains_key(&key);
         let unanswered = || Entry {
             answer: watch::Sender::new(Err(Failure::NoTurn)),
@@ -108,9 +101,7 @@ impl<T> Pending<T> {
         let entry = self.entries.entry(key).or_insert_with(unanswered);
         entry.waiters += 1;
         let answer = entry.answer.subscribe();
-        let moved = entry
-            .ticket
-            .filter(|_| matches!(self.order, Order::NewestFirst));
+        let moved = entry.ticket.filter(|_| order == Order::NewestFirst);
         match (moved, &entry.tenant) {
             (Some(ticket), Some(tenant)) => self.tenants.remove(tenant, ticket),
             (Some(ticket), None) => _ = self.waiting.remove(ticket),
@@ -119,8 +110,8 @@ impl<T> Pending<T> {
         if is_new || moved.is_some() {
             let bytes = body.len();
             let (ticket, evicted) = match &entry.tenant {
-                Some(tenant) => self.tenants.push(tenant, address, (key, body)),
-                None => self.waiting.push(address, (key, body), bytes),
+                Some(tenant) => self.tenants.push(tenant, address, (key, body), order),
+                None => self.waiting.push(address, (key, body), bytes, order),
             };
             entry.ticket = Some(ticket);
             for (key, _) in evicted {
@@ -128,6 +119,14 @@ impl<T> Pending<T> {
             }
         }
         answer
+    }
+
+    /// Removes a waiter whose client has left.
+    pub(super) fn abandon(&mut self, key: &Key, answer: &Answer<T>) {
+        if self.kind == RequestKind::Login && answer.has_changed().is_ok() {
+            self.impatience = Impatience::now();
+        }
+        self.withdraw(key, answer);
     }
 
     /// Removes a waiter whose request still waits for a turn, and the request with its last waiter.
@@ -160,8 +159,9 @@ impl<T> Pending<T> {
         if !self.concurrency.has_capacity() {
             return None;
         }
-        let mut of_tenants = || self.tenants.start_next(self.order, self.concurrency.free());
-        let mut of_others = || self.order.pop(&mut self.waiting);
+        let order = self.impatience.order();
+        let mut of_tenants = || self.tenants.start_next(order, self.concurrency.free());
+        let mut of_others = || self.waiting.pop(order);
         let (key, body) = if self.prefers_tenants {
             of_tenants().or_else(of_others)
         } else {
@@ -205,7 +205,7 @@ mod tests {
     #[test]
     fn the_timeouts_of_a_tenant_lower_only_its_own_limit() {
         let timeout = Duration::from_secs(1);
-        let mut pending = Pending::new(Concurrency::new(32, timeout), Order::OldestFirst);
+        let mut pending = Pending::new(Concurrency::new(32, timeout), RequestKind::Topic);
         let start = |pending: &mut Pending<()>| -> Vec<Key> {
             std::iter::from_fn(|| Some(pending.start_next()?.0)).collect()
         };
@@ -227,13 +227,29 @@ mod tests {
     #[test]
     fn a_tenant_cannot_fill_the_queue() {
         let mut pending =
-            Pending::<()>::new(Concurrency::new(1, Duration::MAX), Order::OldestFirst);
+            Pending::<()>::new(Concurrency::new(1, Duration::MAX), RequestKind::Topic);
         let body = Bytes::from(vec![0; WAITING_BYTES_MAX / 4]);
         let answers = [(1, "a/"), (2, "a/"), (3, "a/"), (4, "b/")].map(|(number, tenant)| {
             pending.join(Some(&tenant.into()), [number; 32], body.clone(), None)
         });
         let waits = answers.map(|answer| answer.has_changed().is_ok());
-        assert_eq!(waits, [false, true, true, true]);
+        assert_eq!(waits, [true, true, false, true]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_newest_goes_first_only_after_a_client_has_given_up_its_login() {
+        for (kind, gives_up, first) in [
+            (RequestKind::Login, false, 1),
+            (RequestKind::Login, true, 2),
+            (RequestKind::Topic, true, 1),
+        ] {
+            let mut pending = Pending::<()>::new(Concurrency::new(1, Duration::MAX), kind);
+            let [.., last] = [1, 2, 3].map(|key| pending.join(None, [key; 32], Bytes::new(), None));
+            if gives_up {
+                pending.abandon(&[3; 32], &last);
+            }
+            assert_eq!(pending.start_next().unwrap().0, [first; 32]);
+        }
     }
 
     #[test]
@@ -241,7 +257,7 @@ mod tests {
         for addresses in [1, 3] {
             let mut pending = Pending::new(
                 Concurrency::new(1, Duration::from_secs(1)),
-                Order::OldestFirst,
+                RequestKind::Topic,
             );
             let join = |pending: &mut Pending<()>, client: u8| {
                 drop(pending.join(

@@ -14,7 +14,7 @@ use troupemq_server::consumer::Reporter;
 use troupemq_server::service::ServiceContext;
 
 use super::concurrency::Concurrency;
-use super::pending::{Answer, Failure, Key, Order, Outcome, Pending};
+use super::pending::{Answer, Failure, Key, Outcome, Pending, RequestKind};
 
 /// The wait for a turn and the request together. With a second attempt, it is below the 30 s that a
 /// login may take.
@@ -29,7 +29,7 @@ pub(crate) trait System: Send + Sync + 'static {
     const NAME: &'static str;
     /// What a failure means for clients, for the health details.
     const CONSEQUENCE: &'static str;
-    const ORDER: Order;
+    const KIND: RequestKind;
 
     /// Returns the answer, or why there is none. It applies the timeout.
     fn answer(
@@ -86,7 +86,7 @@ impl<S: System> Requests<S> {
             secret: hmac::Key::new(hmac::HMAC_SHA256, &rand::random::<[u8; 32]>()),
             pending: Mutex::new(Pending::new(
                 Concurrency::new(requests_max, timeout),
-                S::ORDER,
+                S::KIND,
             )),
             health: Mutex::default(),
         })
@@ -207,6 +207,8 @@ impl<S: System> Waiter<S> {
 
 impl<S: System> Drop for Waiter<S> {
     fn drop(&mut self) {
-        self.withdraw();
+        if let Some(key) = &self.key {
+            self.requests.pending.lock().abandon(key, &self.answer);
+        }
     }
 }

@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use troupemq_core::tenant::may_take;
-use troupemq_server::actor::auth::queue::{LoginQueue, Ticket};
+use troupemq_server::actor::auth::queue::{LoginQueue, Order, Ticket};
 
 use super::concurrency::Concurrency;
-use super::pending::{Key, Order};
+use super::pending::Key;
 
 /// A number of waiting requests, and their bytes.
 type Size = (usize, usize);
@@ -65,6 +65,7 @@ impl Tenants {
         prefix: &Arc<str>,
         address: Option<&str>,
         request: (Key, Bytes),
+        order: Order,
     ) -> (Ticket, Vec<(Key, Bytes)>) {
         let free = self.free;
         let bytes = request.1.len();
@@ -75,9 +76,9 @@ impl Tenants {
                     && has_share(held.1, size.1.saturating_sub(held.1), free.1)
             };
             tenant.size = (held.0 + 1, held.1 + bytes);
-            let (ticket, mut evicted) = tenant.waiting.push(address, request, bytes);
+            let (ticket, mut evicted) = tenant.waiting.push(address, request, bytes, order);
             while !fits(tenant.size)
-                && let Some(request) = tenant.waiting.evict_one()
+                && let Some(request) = tenant.waiting.evict_one(order)
             {
                 tenant.uncount(&request.1);
                 evicted.push(request);
@@ -101,7 +102,7 @@ impl Tenants {
         self.last_turn += 1;
         let turn = self.last_turn;
         self.change(&prefix, |tenant| {
-            let request = order.pop(&mut tenant.waiting)?;
+            let request = tenant.waiting.pop(order)?;
             tenant.uncount(&request.1);
             tenant.concurrency.begin();
             tenant.turn = turn;

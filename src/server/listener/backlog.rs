@@ -1,9 +1,8 @@
 //! The accepted connections that wait for their turn: for a token of the listener's connect rate,
 //! or without a rate for the arbiter's [`HandshakePacer`].
 //!
-//! The order is that of a [`LoginQueue`], so the newest connection goes first. In a queue that is
-//! first in, first out, such as the kernel's, each connection of a storm would get its turn just
-//! before its client gives up. A connection leaves the queue when its client does.
+//! The order is that of a [`LoginQueue`]: the oldest connection goes first, unless the arbiter's
+//! clients are giving up. A connection leaves the queue when its client does.
 
 use std::future::pending;
 use std::net::SocketAddr;
@@ -20,7 +19,7 @@ use super::connection::Endpoint;
 use super::departure::{has_left, left};
 use super::pacer::HandshakePacer;
 use super::socket::PassLimit;
-use crate::actor::auth::queue::{LoginQueue, Ticket};
+use crate::actor::auth::queue::{LoginQueue, Order, Ticket};
 use crate::config::settings::ConnectOverload;
 
 /// The longest wait for a token.
@@ -39,7 +38,7 @@ pub(super) struct Backlog {
 /// What gives connections their turns.
 enum Turns {
     /// All arbiters share this backlog. It holds as many connections as get a token in `DELAY_MAX`,
-    /// and a further one evicts the oldest.
+    /// and a further one evicts the last in the order.
     Rate { bucket: TokenBucket, began: Instant },
     /// This backlog belongs to one arbiter, and evicts nothing. While it is full, new connections
     /// stay in the kernel.
@@ -148,7 +147,7 @@ impl Backlog {
         let (sender, mut turn) = oneshot::channel();
         let address = peer.ip().to_string();
         let mut waiting = self.waiting.lock();
-        let (ticket, evicted) = waiting.queue.push(Some(&address), sender, 0);
+        let (ticket, evicted) = waiting.queue.push(Some(&address), sender, 0, order());
         drop(evicted);
         if turn.try_recv() == Err(oneshot::error::TryRecvError::Closed) {
             return Entry::Decided(Admission::Refused);
@@ -208,12 +207,17 @@ impl Backlog {
 
     /// Returns false, and the token to its bucket, if no connection waits.
     fn give_turn(&self, waiting: &mut Waiting) -> bool {
-        let is_taken = std::iter::from_fn(|| waiting.queue.pop()).any(|turn| turn.send(()).is_ok());
+        let is_taken =
+            std::iter::from_fn(|| waiting.queue.pop(order())).any(|turn| turn.send(()).is_ok());
         if let (false, Turns::Rate { bucket, .. }) = (is_taken, &self.turns) {
             bucket.give_back(1);
         }
         is_taken
     }
+}
+
+fn order() -> Order {
+    HandshakePacer::current().window().order()
 }
 
 impl Place {

@@ -54,14 +54,46 @@ async fn decide(entries: Vec<Entry>, pairs: &[Pair]) -> Vec<(Admission, u64)> {
     .await
 }
 
-#[actix_rt::test]
-async fn after_the_burst_the_newest_goes_first_and_a_full_backlog_refuses_the_oldest() {
-    let pairs = connections(7).await;
+/// Lets a client of this arbiter give up twice a second.
+fn keep_giving_up() {
+    let window = HandshakePacer::current().window();
+    window.note_abandoned();
+    actix_rt::spawn(async move {
+        loop {
+            sleep(Duration::from_millis(500)).await;
+            window.note_abandoned();
+        }
+    });
+}
+
+async fn decide_on_seven(pairs: &[Pair]) -> Vec<(Admission, u64)> {
     let backlog = Backlog::with_rate(ConnectOverload {
         rate: 0.9,
         burst: 2.0,
     });
     let entries = pairs.iter().map(|pair| enter(&backlog, pair)).collect();
+    decide(entries, pairs).await
+}
+
+#[actix_rt::test]
+async fn after_the_burst_connections_go_in_order_and_a_full_backlog_refuses_the_newest() {
+    let pairs = connections(7).await;
+    let expected = [
+        (Admitted, 0),
+        (Admitted, 0),
+        (Admitted, 1),
+        (Admitted, 2),
+        (Admitted, 3),
+        (Admitted, 4),
+        (Refused, 0),
+    ];
+    assert_eq!(decide_on_seven(&pairs).await, expected);
+}
+
+#[actix_rt::test]
+async fn while_clients_give_up_the_newest_goes_first_and_a_full_backlog_refuses_the_oldest() {
+    let pairs = connections(7).await;
+    keep_giving_up();
     let expected = [
         (Admitted, 0),
         (Admitted, 0),
@@ -71,12 +103,26 @@ async fn after_the_burst_the_newest_goes_first_and_a_full_backlog_refuses_the_ol
         (Admitted, 2),
         (Admitted, 1),
     ];
-    assert_eq!(decide(entries, &pairs).await, expected);
+    assert_eq!(decide_on_seven(&pairs).await, expected);
+}
+
+#[actix_rt::test]
+async fn the_order_returns_although_the_stream_of_connects_goes_on() {
+    tokio::time::pause();
+    let window = HandshakePacer::current().window();
+    window.note_abandoned();
+    for _ in 0..4 {
+        sleep(Duration::from_millis(500)).await;
+        drop(window.begin(false));
+    }
+    assert!(window.has_impatient_clients());
+    assert_eq!(order(), Order::OldestFirst);
 }
 
 #[actix_rt::test]
 async fn a_connection_that_newer_ones_keep_passing_is_refused() {
     let pairs = connections(6).await;
+    keep_giving_up();
     let backlog = Backlog::with_rate(ConnectOverload {
         rate: 0.9,
         burst: 1.0,
@@ -120,7 +166,7 @@ async fn a_client_that_has_left_takes_no_token_unless_it_has_published() {
     let decided = decide(entries, &pairs).await;
     assert_eq!(
         decided[..4],
-        [(Left, 0), (Admitted, 0), (Admitted, 2), (Admitted, 1)]
+        [(Left, 0), (Admitted, 0), (Admitted, 1), (Admitted, 2)]
     );
     assert_eq!(decided[4].0, Left);
 }

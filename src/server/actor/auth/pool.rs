@@ -6,9 +6,9 @@ use std::thread;
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
-use tokio::sync::oneshot;
+use tokio::sync::oneshot::{self, error::TryRecvError};
 
-use super::queue::{LoginQueue, Ticket};
+use super::queue::{Impatience, LoginQueue, Ticket};
 use crate::auth::{Answer, Computation};
 
 /// The most computations that may wait. It is below the node's limit on logins in progress, which
@@ -34,7 +34,14 @@ struct Job {
 
 struct JobQueue {
     jobs: LoginQueue<Job>,
+    impatience: Impatience,
     closed: bool,
+}
+
+impl JobQueue {
+    fn pop(&mut self) -> Option<Job> {
+        self.jobs.pop(self.impatience.order())
+    }
 }
 
 type Shared = Arc<(Mutex<JobQueue>, Condvar)>;
@@ -47,6 +54,7 @@ impl Pool {
     pub(super) fn start(threads_max: usize) -> std::io::Result<Self> {
         let queue = JobQueue {
             jobs: LoginQueue::new(QUEUED_MAX, QUEUED_BYTES_MAX),
+            impatience: Impatience::default(),
             closed: false,
         };
         let shared = Arc::new((Mutex::new(queue), Condvar::new()));
@@ -75,14 +83,15 @@ impl Pool {
     ) -> Queued {
         let (queue, wake) = &*self.0;
         let (answer, receiver) = oneshot::channel();
-        let (ticket, _evicted) = queue.lock().jobs.push(
-            address,
-            Job {
-                computation,
-                answer,
-            },
-            bytes,
-        );
+        let job = Job {
+            computation,
+            answer,
+        };
+        let (ticket, _evicted) = {
+            let mut queue = queue.lock();
+            let order = queue.impatience.order();
+            queue.jobs.push(address, job, bytes, order)
+        };
         wake.notify_one();
         Queued {
             shared: Arc::clone(&self.0),
@@ -117,6 +126,9 @@ impl Queued {
 
 impl Drop for Queued {
     fn drop(&mut self) {
+        if matches!(self.receiver.try_recv(), Err(TryRecvError::Empty)) {
+            self.shared.0.lock().impatience = Impatience::now();
+        }
         self.withdraw();
     }
 }
@@ -156,7 +168,7 @@ fn work(shared: &Shared) {
         let job = {
             let mut queue = queue.lock();
             loop {
-                match queue.jobs.pop() {
+                match queue.pop() {
                     Some(job) => break job,
                     None if queue.closed => return,
                     None => wake.wait(&mut queue),
@@ -184,6 +196,7 @@ mod tests {
         Pool(Arc::new((
             Mutex::new(JobQueue {
                 jobs: LoginQueue::new(QUEUED_MAX, QUEUED_BYTES_MAX),
+                impatience: Impatience::default(),
                 closed: true,
             }),
             Condvar::new(),
@@ -201,6 +214,27 @@ mod tests {
         assert!(other.answer().await.is_some());
         let answers = futures_util::future::join_all(flood.into_iter().map(Queued::answer)).await;
         assert_eq!(answers.iter().flatten().count(), QUEUED_MAX - 1);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn computations_run_in_order_unless_a_client_has_given_up() {
+        for (gives_up, expected) in [(false, [1, 2, 3]), (true, [3, 2, 1])] {
+            let pool = without_threads();
+            let (sender, ran) = std::sync::mpsc::channel();
+            let _queued = [1, 2, 3].map(|number| {
+                let sender = sender.clone();
+                let computation = move || {
+                    sender.send(number).unwrap();
+                    refuse()
+                };
+                pool.run(None, 0, Box::new(computation))
+            });
+            if gives_up {
+                drop(pool.run(None, 0, Box::new(refuse)));
+            }
+            work(&pool.0);
+            assert_eq!(ran.try_iter().collect::<Vec<_>>(), expected);
+        }
     }
 
     #[tokio::test]
@@ -252,7 +286,7 @@ mod tests {
         let pool = without_threads();
         drop(pool.run(None, 0, Box::new(refuse)));
         assert!(pool.run(None, 0, Box::new(refuse)).answer().await.is_none());
-        assert!(pool.0.0.lock().jobs.pop().is_none());
+        assert!(pool.0.0.lock().pop().is_none());
     }
 
     #[tokio::test]

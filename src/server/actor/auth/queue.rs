@@ -1,12 +1,44 @@
 //! The order in which waiting logins get a hashing thread or a request to a service.
 //!
 //! Addresses take turns (fair queueing), so one host cannot keep the others out. Otherwise the
-//! newest login goes first. In an overloaded first-in, first-out queue, each login would get its
-//! turn just before its client gives up.
+//! oldest login goes first, unless clients are giving up. Each login would then get its turn just
+//! before its client leaves, so the newest goes first.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+/// The newest login goes first for this long after a client has given up.
+const IMPATIENCE: Duration = Duration::from_secs(1);
+
+/// Which login gets the next turn. A full queue evicts from the other end.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Order {
+    OldestFirst,
+    NewestFirst,
+}
+
+/// When a client last gave up.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Impatience(Option<Instant>);
+
+impl Impatience {
+    /// A client has just given up.
+    pub fn now() -> Self {
+        Self(Some(Instant::now()))
+    }
+
+    pub fn order(self) -> Order {
+        if self.0.is_some_and(|at| at.elapsed() < IMPATIENCE) {
+            Order::NewestFirst
+        } else {
+            Order::OldestFirst
+        }
+    }
+}
 
 /// The network of a client's address, if that is known.
 type Source = Option<u64>;
@@ -41,7 +73,7 @@ impl<T> Flow<T> {
 #[non_exhaustive]
 pub struct LoginQueue<T> {
     flows: HashMap<Source, Flow<T>>,
-    /// The sources that have had no turn yet. The last is next.
+    /// The sources that have had no turn yet, oldest first.
     unserved: BTreeMap<u64, Source>,
     /// The other sources. The first is next.
     served: BTreeMap<u64, Source>,
@@ -71,9 +103,14 @@ impl<T> LoginQueue<T> {
         }
     }
 
-    /// Adds a login. Also returns the logins that no longer fit: the oldest of the address with the
-    /// most.
-    pub fn push(&mut self, address: Option<&str>, login: T, bytes: usize) -> (Ticket, Vec<T>) {
+    /// Adds a login. Also returns the logins that no longer fit: see `evict_one`.
+    pub fn push(
+        &mut self,
+        address: Option<&str>,
+        login: T,
+        bytes: usize,
+        order: Order,
+    ) -> (Ticket, Vec<T>) {
         self.last_number += 1;
         let source = address
             .and_then(|address| address.parse().ok())
@@ -84,9 +121,11 @@ impl<T> LoginQueue<T> {
             position: number,
         });
         if !self.served.contains_key(&flow.position) {
-            self.unserved
-                .remove(&std::mem::replace(&mut flow.position, number));
-            self.unserved.insert(number, source);
+            if order == Order::NewestFirst {
+                self.unserved
+                    .remove(&std::mem::replace(&mut flow.position, number));
+            }
+            self.unserved.insert(flow.position, source);
         }
         if let Some(rank) = flow.rank() {
             self.by_len.remove(&rank);
@@ -97,22 +136,13 @@ impl<T> LoginQueue<T> {
         self.bytes += bytes;
         (
             Ticket { source, number },
-            std::iter::from_fn(|| self.evict()).collect(),
+            std::iter::from_fn(|| self.evict(order)).collect(),
         )
     }
 
     /// Takes the login whose turn it is.
-    pub fn pop(&mut self) -> Option<T> {
-        self.pop_from_end(true)
-    }
-
-    /// Like [`Self::pop`], but the oldest goes first. Addresses still take turns.
-    #[doc(hidden)]
-    pub fn pop_oldest(&mut self) -> Option<T> {
-        self.pop_from_end(false)
-    }
-
-    fn pop_from_end(&mut self, takes_newest: bool) -> Option<T> {
+    pub fn pop(&mut self, order: Order) -> Option<T> {
+        let takes_newest = order == Order::NewestFirst;
         let is_served =
             self.unserved.is_empty() || (self.prefers_served && !self.served.is_empty());
         let (_, source) = match (is_served, takes_newest) {
@@ -151,15 +181,19 @@ impl<T> LoginQueue<T> {
         Some(login)
     }
 
-    fn evict(&mut self) -> Option<T> {
+    fn evict(&mut self, order: Order) -> Option<T> {
         let is_over = self.len > self.len_max || self.bytes > self.bytes_max;
-        is_over.then(|| self.evict_one())?
+        is_over.then(|| self.evict_one(order))?
     }
 
-    /// Takes out the oldest login of the address with the most.
-    #[doc(hidden)]
-    pub fn evict_one(&mut self) -> Option<T> {
-        let (&(_, Reverse(number)), &source) = self.by_len.last_key_value()?;
+    /// Takes out the login that would be served last, of an address with the most.
+    pub fn evict_one(&mut self, order: Order) -> Option<T> {
+        let (&(len, Reverse(number)), &source) = self.by_len.last_key_value()?;
+        if order == Order::NewestFirst {
+            return self.remove(Ticket { source, number });
+        }
+        let (_, &source) = self.by_len.range((len, Reverse(u64::MAX))..).next()?;
+        let (&number, _) = self.flows.get(&source)?.logins.last_key_value()?;
         self.remove(Ticket { source, number })
     }
 }
@@ -174,50 +208,74 @@ pub(super) fn network(address: IpAddr) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use super::Order::{NewestFirst, OldestFirst};
     use super::*;
 
     /// The tens of a login are its host.
-    fn push(queue: &mut LoginQueue<u8>, logins: &[u8]) -> Vec<u8> {
-        logins
-            .iter()
-            .flat_map(|login| {
-                queue
-                    .push(Some(&format!("192.0.2.{}", login / 10)), *login, 1)
-                    .1
-            })
-            .collect()
+    fn push(queue: &mut LoginQueue<u8>, logins: &[u8], order: Order) -> Vec<u8> {
+        let push = |login: &u8| {
+            let address = format!("192.0.2.{}", login / 10);
+            queue.push(Some(&address), *login, 1, order).1
+        };
+        logins.iter().flat_map(push).collect()
     }
 
-    fn drain(mut queue: LoginQueue<u8>) -> Vec<u8> {
-        let logins = std::iter::from_fn(|| queue.pop()).collect();
+    fn drain(mut queue: LoginQueue<u8>, order: Order) -> Vec<u8> {
+        let logins = std::iter::from_fn(|| queue.pop(order)).collect();
         assert!(queue.flows.is_empty() && queue.by_len.is_empty() && queue.len + queue.bytes == 0);
         logins
     }
 
     #[test]
-    fn addresses_take_turns_and_the_newest_login_goes_first() {
+    fn addresses_take_turns_in_both_orders() {
+        for (order, expected) in [
+            (OldestFirst, [20, 30, 40, 41, 10, 11, 12, 13, 14]),
+            (NewestFirst, [14, 13, 41, 12, 30, 40, 20, 11, 10]),
+        ] {
+            let mut queue = LoginQueue::new(100, 100);
+            push(&mut queue, &[20, 30, 40, 41, 10, 11, 12, 13, 14], order);
+            assert_eq!(drain(queue, order), expected);
+        }
+    }
+
+    #[test]
+    fn a_further_login_does_not_cost_an_address_its_position() {
         let mut queue = LoginQueue::new(100, 100);
-        push(&mut queue, &[20, 30, 40, 41, 10, 11, 12, 13, 14]);
-        assert_eq!(drain(queue), [14, 13, 41, 12, 30, 40, 20, 11, 10]);
+        push(&mut queue, &[10, 20, 11], OldestFirst);
+        assert_eq!(queue.pop(OldestFirst), Some(10));
     }
 
     #[test]
     fn a_full_queue_evicts_from_the_address_with_the_most_logins() {
-        for mut queue in [LoginQueue::new(3, 100), LoginQueue::new(100, 3)] {
-            assert_eq!(push(&mut queue, &[20, 10, 11, 12, 30, 40]), [10, 11, 20]);
-            assert_eq!(drain(queue), [40, 30, 12]);
+        for (order, evicted, served) in [
+            (OldestFirst, [12, 11, 40], [20, 10, 30]),
+            (NewestFirst, [10, 11, 20], [40, 30, 12]),
+        ] {
+            for mut queue in [LoginQueue::new(3, 100), LoginQueue::new(100, 3)] {
+                assert_eq!(push(&mut queue, &[20, 10, 11, 12, 30, 40], order), evicted);
+                assert_eq!(drain(queue, order), served);
+            }
         }
     }
 
     #[test]
     fn a_removed_login_gets_no_turn() {
         let mut queue = LoginQueue::new(3, 3);
-        let (ticket, _) = queue.push(None, 1, 1);
-        push(&mut queue, &[10]);
+        let (ticket, _) = queue.push(None, 1, 1, OldestFirst);
+        push(&mut queue, &[10], OldestFirst);
         assert_eq!(
             [queue.remove(ticket), queue.remove(ticket)],
             [Some(1), None]
         );
-        assert_eq!(drain(queue), [10]);
+        assert_eq!(drain(queue, OldestFirst), [10]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_newest_goes_first_only_shortly_after_a_client_has_given_up() {
+        assert_eq!(Impatience::default().order(), OldestFirst);
+        let impatience = Impatience::now();
+        assert_eq!(impatience.order(), NewestFirst);
+        tokio::time::advance(IMPATIENCE).await;
+        assert_eq!(impatience.order(), OldestFirst);
     }
 }

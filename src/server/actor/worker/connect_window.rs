@@ -17,6 +17,8 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 
+use crate::actor::auth::queue::{Impatience, Order};
+
 /// With a smaller window, entries hold so few connects that a storm takes longer.
 const SIZE_MIN: usize = 16;
 /// A connect is late after this time, and after `LATE_RATIO` times that of the fastest. So a slow
@@ -45,6 +47,7 @@ pub(crate) struct ConnectWindow {
     last_connect: Cell<Option<Instant>>,
     /// When a client gave up, or the last connect of that storm began.
     last_impatient: Cell<Option<Instant>>,
+    impatience: Cell<Impatience>,
     changed: Notify,
 }
 
@@ -61,7 +64,7 @@ impl ConnectWindow {
     /// protect, and no client of this storm has given up.
     pub(crate) fn begin(self: &Rc<Self>, has_messages: bool) -> Option<PendingConnect> {
         if self.has_impatient_clients() {
-            self.note_abandoned();
+            self.last_impatient.set(Some(Instant::now()));
         } else if !has_messages {
             self.size.set(None);
             return None;
@@ -85,6 +88,13 @@ impl ConnectWindow {
     /// Makes the window apply until the storm ends.
     pub(crate) fn note_abandoned(&self) {
         self.last_impatient.set(Some(Instant::now()));
+        self.impatience.set(Impatience::now());
+    }
+
+    /// The order of the connections that wait. Unlike `has_impatient_clients`, it does not depend on
+    /// the end of the storm, because a steady stream of connects has none.
+    pub(crate) fn order(&self) -> Order {
+        self.impatience.get().order()
     }
 
     /// Whether a client of the present storm has given up.
