@@ -43,6 +43,8 @@ pub async fn run(node: Arc<ServerContext>) {
         sleep_aligned(SAMPLE_INTERVAL).await;
         let now = clock::now();
         node.metrics.tick(now.mono_ms);
+        let windows = &node.limits.windows;
+        windows.prune_groups(|group| node.routing.group_exists(group));
         let shares = shares(&node, now.mono_ms);
         let of_work: Vec<_> = shares
             .iter()

@@ -241,6 +241,8 @@ pub(crate) struct ReceiverWindows {
     next_place: AtomicU64,
     /// The counters of shared subscriptions. Those of clients are in their routes.
     groups: RwLock<AHashMap<GroupId, Arc<AtomicU32>>>,
+    /// The number of those that `prune_groups` last kept.
+    kept_groups: AtomicUsize,
     /// The latest reading of each local connection's in-memory queue that was asked for one.
     pub(crate) readings: Mutex<AHashMap<u64, QueueReading>>,
     /// Requests to peers for a reading, by ticket.
@@ -266,6 +268,16 @@ impl ReceiverWindows {
 
     pub(crate) fn remove_group(&self, group: &GroupId) {
         self.groups.write().remove(group);
+    }
+
+    /// Frees the counters that `remove_group` has missed: of a group that never got a queue, or whose
+    /// end a snapshot skipped. It visits them only when their number has doubled.
+    pub(crate) fn prune_groups(&self, exists: impl Fn(&GroupId) -> bool) {
+        if self.groups.read().len() > 2 * self.kept_groups.load(Ordering::Relaxed) {
+            let mut groups = self.groups.write();
+            groups.retain(|group, _| exists(group));
+            self.kept_groups.store(groups.len(), Ordering::Relaxed);
+        }
     }
 
     pub(crate) fn status(&self, usage: Usage<'_>) -> Option<Status> {

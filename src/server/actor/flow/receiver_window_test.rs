@@ -191,3 +191,18 @@ fn each_reading_checks_a_part_of_the_waiting_publishers_for_closed_connections()
     drop(waits);
     assert_eq!([5, 6].map(parts_left_after), [1, 0]);
 }
+
+#[test]
+fn the_counters_of_groups_that_ended_without_a_queue_do_not_pile_up() {
+    let group = |number: usize| GroupId {
+        share: number.to_string().into(),
+        filter: "jobs".into(),
+    };
+    let windows = ReceiverWindows::default();
+    for number in 0..1000 {
+        windows.group(&group(number));
+        windows.prune_groups(|it| *it == group(0));
+    }
+    assert!(windows.groups.read().len() <= 2);
+    assert!(windows.existing_group(&group(0)).is_some());
+}
