@@ -3,10 +3,11 @@
 
 use std::fs;
 use std::path::Path;
+use std::time::Duration;
 
 use troupemq_mqtt::QoS;
 
-use crate::harness::client::{Client, Options};
+use crate::harness::client::{Client, Gone, Options};
 use crate::harness::config::Config;
 use crate::harness::memory_limit::MIB;
 use crate::harness::node::{Node, private_hosts};
@@ -49,6 +50,58 @@ fn a_node_follows_limits_that_are_set_later_and_counts_its_code_and_the_kernels_
     }
 }
 
+/// Makes the group's memory 400 MiB and this much in sockets. The reserve begins at 896 MiB.
+fn set_sockets(group: &Path, mib: u64) {
+    let statistics = format!("anon {}\nsock {}\n", 400 * MIB, mib * MIB);
+    fs::write(group.join("memory.stat"), statistics).unwrap();
+}
+
+/// A node of 1 GiB that needs many minutes to read what the publishers send.
+fn slow_reader(group: &Path, budget_mib: u64) -> Node {
+    fs::write(group.join("memory.max"), (1024 * MIB).to_string()).unwrap();
+    set_sockets(group, 0);
+    let mut node = Node::new(Config {
+        more: format!(
+            "<restrictions><incoming-bandwidth-throttling>1000</incoming-bandwidth-throttling>\
+             </restrictions><resources><memory-budget>{budget_mib}MiB</memory-budget></resources>"
+        ),
+        ..Config::default()
+    });
+    start_in(group, &mut node);
+    node
+}
+
+#[tokio::test]
+async fn clients_with_a_backlog_are_disconnected_before_those_with_one_unread_packet() {
+    if !private_hosts() {
+        return leave_out("a mount namespace is not permitted here");
+    }
+    let _permit = acquire(Weight::Node);
+    let group = tempfile::tempdir().unwrap();
+    let node = slow_reader(group.path(), 32);
+    let (mut cameras, mut gateways) = (Vec::new(), Vec::new());
+    for _ in 0..30 {
+        cameras.push(Client::connect(node.mqtt(), &Options::v3("")).await);
+        gateways.push(Client::connect(node.mqtt(), &Options::v3("")).await);
+    }
+    for (camera, gateway) in cameras.iter_mut().zip(&mut gateways) {
+        camera.publish("t", &[0; 50_000], QoS::AtMostOnce).await;
+        for _ in 0..5 {
+            gateway.publish("t", &[0; 10_000], QoS::AtMostOnce).await;
+        }
+    }
+
+    set_sockets(group.path(), 497);
+    // A thirty-second of the budget may stay unread, which is the backlog of 22 gateways.
+    wait::until("the other gateways are disconnected", SOON, || {
+        (node.metric("com_hivemq_networking_connections_current") <= 54.0).then_some(())
+    });
+    for camera in &mut cameras {
+        let outcome = camera.next_packet(Duration::from_millis(1)).await;
+        assert_eq!(outcome, Err(Gone::Timeout));
+    }
+}
+
 #[tokio::test]
 async fn clients_with_unread_bytes_are_disconnected_when_sockets_take_the_reserve() {
     if !private_hosts() {
@@ -56,21 +109,7 @@ async fn clients_with_unread_bytes_are_disconnected_when_sockets_take_the_reserv
     }
     let _permit = acquire(Weight::Node);
     let group = tempfile::tempdir().unwrap();
-    let write = |file, text: String| fs::write(group.path().join(file), text).unwrap();
-    let set_sockets = |mib: u64| {
-        let statistics = format!("anon {}\nsock {}\n", 400 * MIB, mib * MIB);
-        write("memory.stat", statistics);
-    };
-    write("memory.max", (1024 * MIB).to_string());
-    set_sockets(0);
-    // At this rate, the node needs many minutes to read what the publishers send.
-    let mut node = Node::new(Config {
-        more: "<restrictions><incoming-bandwidth-throttling>1000</incoming-bandwidth-throttling>\
-               </restrictions><resources><memory-budget>16MiB</memory-budget></resources>"
-            .into(),
-        ..Config::default()
-    });
-    start_in(group.path(), &mut node);
+    let node = slow_reader(group.path(), 16);
     let mut quiet = Client::connect(node.mqtt(), &Options::v5("quiet")).await;
     let mut publishers = Vec::new();
     for _ in 0..30 {
@@ -80,7 +119,7 @@ async fn clients_with_unread_bytes_are_disconnected_when_sockets_take_the_reserv
         publisher.publish("t", &[0; 50_000], QoS::AtMostOnce).await;
     }
 
-    set_sockets(510);
+    set_sockets(group.path(), 510);
     // A thirty-second of the budget may stay unread, which is the backlog of eleven publishers.
     wait::until("the other publishers are disconnected", SOON, || {
         (node.metric("com_hivemq_networking_connections_current") <= 12.0).then_some(())

@@ -1,4 +1,6 @@
-//! Many publishers at once whose messages wait for a Will or for a retained message.
+//! Many publishers at once whose messages wait for a Will, a retained message or their commit.
+
+mod backlogs;
 
 use rustix::process::Signal;
 use tokio::task::JoinSet;

@@ -111,8 +111,8 @@ impl Transport for Described {
         self.inner.limit_buffers(buffers);
     }
 
-    fn reset_for_memory(&self) -> bool {
-        self.inner.reset_for_memory()
+    fn reset_for_memory(&self, packet_bytes: u64) -> bool {
+        self.inner.reset_for_memory(packet_bytes)
     }
 
     fn take_heard(&mut self) -> bool {

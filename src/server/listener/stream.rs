@@ -51,7 +51,7 @@ pub(super) trait PeerActivity {
     /// See `Transport::limit_buffers`.
     fn limit_buffers(&mut self, _buffers: &Arc<BufferScale>) {}
     /// See `Transport::reset_for_memory`.
-    fn reset_for_memory(&self) -> bool {
+    fn reset_for_memory(&self, _packet_bytes: u64) -> bool {
         false
     }
     /// See `BufferScale::send_bytes`.
@@ -86,10 +86,10 @@ impl PrefixedStream {
         self.limit = Some(SocketLimit::new(Arc::clone(buffers)));
     }
 
-    fn reset_for_memory(&self) -> bool {
+    fn reset_for_memory(&self, packet_bytes: u64) -> bool {
         self.limit
             .as_ref()
-            .is_some_and(|limit| limit.reset_for_memory(&self.stream))
+            .is_some_and(|limit| limit.reset_for_memory(&self.stream, packet_bytes))
     }
 
     fn send_bytes(&self) -> usize {
@@ -255,8 +255,8 @@ impl PeerActivity for Socket {
         self.stream_mut().limit_buffers(buffers);
     }
 
-    fn reset_for_memory(&self) -> bool {
-        self.stream().reset_for_memory()
+    fn reset_for_memory(&self, packet_bytes: u64) -> bool {
+        self.stream().reset_for_memory(packet_bytes)
     }
 
     fn send_bytes(&self) -> usize {
@@ -354,8 +354,8 @@ impl Transport for StreamTransport {
         self.socket.limit_buffers(buffers);
     }
 
-    fn reset_for_memory(&self) -> bool {
-        self.socket.reset_for_memory()
+    fn reset_for_memory(&self, packet_bytes: u64) -> bool {
+        self.socket.reset_for_memory(packet_bytes)
     }
 
     fn send_tcp_ack(&self) {

@@ -75,6 +75,7 @@ impl Client {
         }
         self.drive_earlier_requests(ctx, cx);
         let read = self.drive_read(teardown.may_yield(), ctx, cx);
+        self.leave_read_queue_if_blocked();
         if read == ReadOutcome::DeferredDisconnect {
             teardown.yield_turn(self, cx);
             self.run_effects(ctx);
@@ -113,10 +114,12 @@ impl Client {
         cx: &mut TaskContext<'_>,
     ) -> bool {
         let is_unfinished = self.machine.closing_code().is_some()
-            || (self.waits_for_order() && !self.machine.is_closed());
+            || ((self.waits_for_order() || self.waits_for_budget()) && !self.machine.is_closed());
         let had_unanswered = self.flush_awaits_answers();
         let delays_flush = has_input || is_unfinished || had_unanswered || self.will_resume_reads();
         let could_read = self.may_take(Input::Probe);
+        // Another thread may have freed the node's budget since it blocked this turn's read.
+        let was_storing = self.inbound.storing_bytes() > 0;
         self.poll_held(ctx, cx);
         self.finish_takeover_flush(delays_flush, ctx);
         let was_busy = self.holds_messages() && self.is_busy_storing();
@@ -127,7 +130,8 @@ impl Client {
         let unblocks_flush = (is_unfinished && self.machine.is_closed())
             || (had_unanswered && !self.has_unanswered());
         self.check_first_window();
-        let unblocks_read = !could_read && self.may_take(Input::Probe);
+        let has_stored_all = was_storing && self.inbound.storing_bytes() == 0;
+        let unblocks_read = (!could_read || has_stored_all) && self.may_take(Input::Probe);
         unblocks_held || unblocks_flush || unblocks_read
     }
 

@@ -40,9 +40,8 @@ pub trait Transport {
     #[doc(hidden)]
     fn limit_buffers(&mut self, _buffers: &std::sync::Arc<BufferScale>) {}
     /// Resets the socket if its buffers hold memory that the node must free. The caller must then
-    /// end the connection.
-    #[doc(hidden)]
-    fn reset_for_memory(&self) -> bool {
+    /// end the connection. The first `packet_bytes` that are unread complete one packet.
+    fn reset_for_memory(&self, _packet_bytes: u64) -> bool {
         false
     }
     /// Hands over the details of the handshakes, once. A plain connection has none.

@@ -206,14 +206,20 @@ impl SocketLimit {
     }
 
     /// Resets a socket with a backlog in either direction, while all sockets together hold too much.
-    pub(super) fn reset_for_memory(&self, stream: &TcpStream) -> bool {
+    /// The first `packet_bytes` that are unread complete one packet, which is no backlog.
+    pub(super) fn reset_for_memory(&self, stream: &TcpStream, packet_bytes: u64) -> bool {
         let excess = &self.buffers.socket_excess;
         if !excess.exists() {
             return false;
         }
+        let spared_bytes = if excess.is_last_resort() {
+            0
+        } else {
+            packet_bytes
+        };
         let unread_bytes = rustix::io::ioctl_fionread(stream)
             .ok()
-            .filter(|bytes| *bytes > SOCKET_BYTES_MIN as u64)
+            .filter(|bytes| bytes.saturating_sub(spared_bytes) > SOCKET_BYTES_MIN as u64)
             .unwrap_or(0);
         if !excess.free(&self.exemption, unread_bytes, self.unsent_bytes(stream)) {
             return false;
@@ -362,7 +368,7 @@ mod tests {
         take_exempt_bytes(&buffers);
         stream.write_all(&[0; 4096]).await.unwrap();
         client.read_exact(&mut [0; 4096]).await.unwrap();
-        assert!(!stream.reset_for_memory(), "it has sent everything");
+        assert!(!stream.reset_for_memory(0), "it has sent everything");
         // These writes bypass the limit, so it has seen no full socket.
         let fill = || {
             while stream.tcp().try_write(&[0; 4096]).is_ok() {}
@@ -375,9 +381,9 @@ mod tests {
             fill();
         }
         buffers.sample_sockets(0);
-        assert!(!stream.reset_for_memory());
+        assert!(!stream.reset_for_memory(0));
         exceed();
-        assert!(stream.reset_for_memory() && !buffers.socket_excess.exists());
+        assert!(stream.reset_for_memory(0) && !buffers.socket_excess.exists());
     }
 
     #[tokio::test]
@@ -390,7 +396,8 @@ mod tests {
         buffers.sample_sockets(1 << 30);
         take_exempt_bytes(&buffers);
 
-        assert!(stream.reset_for_memory());
+        assert!(!stream.reset_for_memory(bytes.len() as u64), "one packet");
+        assert!(stream.reset_for_memory(0));
 
         assert_eq!(rustix::io::ioctl_fionread(stream.tcp()), Ok(0));
         let error = client.read(&mut bytes).await.unwrap_err();

@@ -171,8 +171,8 @@ impl<S: AsyncRead + AsyncWrite + PeerActivity + Unpin> Transport for WebSocketTr
         Poll::Pending
     }
 
-    fn reset_for_memory(&self) -> bool {
-        self.socket.reset_for_memory()
+    fn reset_for_memory(&self, packet_bytes: u64) -> bool {
+        self.socket.reset_for_memory(packet_bytes)
     }
 
     fn limit_buffers(&mut self, buffers: &Arc<BufferScale>) {

@@ -66,12 +66,10 @@ impl Client {
         while let Some((ticket, question)) = self.machine.take_question() {
             self.ask(ticket, question);
         }
-        let charge = self
-            .local
-            .node()
-            .memory()
-            .storing
-            .charge(self.machine.backlog_bytes());
+        let charge = match self.machine.backlog_bytes() {
+            0 => None,
+            bytes => self.local.node().memory().storing.charge(bytes),
+        };
         let Some(questions) = self.questions() else {
             return false;
         };

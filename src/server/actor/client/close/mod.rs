@@ -245,7 +245,11 @@ impl Client {
 
     /// Ends the connection if the node needs the memory of its socket's buffers.
     pub(super) fn close_for_memory(&mut self, ctx: &mut Context<Self>) {
-        if !self.lifecycle.peer_gone && self.transport.reset_for_memory() {
+        if !self.local.node().memory().buffers.socket_excess.exists() {
+            return;
+        }
+        let packet_bytes = self.next_packet_bytes(ctx);
+        if !self.lifecycle.peer_gone && self.transport.reset_for_memory(packet_bytes) {
             self.note_own(
                 Kind::ClosedAtLimit,
                 "the node needed the memory of the socket's buffers",

@@ -23,15 +23,15 @@ use tokio::sync::oneshot;
 use crate::actor::client::Client;
 use crate::actor::flow::receiver_window::{Delayed, ReceiverKey, Turn, Wait};
 use crate::actor::memory::buffers::byte_budget::BufferCharge;
+use crate::actor::memory::buffers::storing::OVERHEAD_BYTES;
 use crate::actor::publish::backpressure;
 use crate::mqtt::{GroupId, Message, QoS};
 use crate::routing::affinity::Affinity;
 
-use super::{PublishRequest, STORING_BYTES_MAX, STORING_BYTES_MIN};
+use super::{PublishRequest, STORING_BYTES_MAX};
 
-/// The memory that a held message takes beyond its content. With it, no message is too small to
-/// count against the memory budget.
-const OVERHEAD_BYTES: usize = 512;
+/// From half of the node's budget, a client is read only while at most this much of its input waits.
+const WAITING_BYTES_MIN: usize = 16 * 1024;
 /// Limits on a client that has messages held: requests in progress, and acknowledgements that it is
 /// owed.
 const REQUESTS_MAX: usize = 256;
@@ -248,7 +248,8 @@ impl Client {
 
     /// Appends a message to the backlog of its topic.
     fn append(&self, held: &mut Held, request: PublishRequest, topic_bytes: usize) {
-        let bytes = request.message.memory_bytes() + OVERHEAD_BYTES + topic_bytes;
+        let content_bytes = request.message.memory_bytes() + topic_bytes;
+        let bytes = content_bytes + OVERHEAD_BYTES;
         let topic = held.topics.get_mut(&request.message.topic);
         let found = topic.and_then(|topic| {
             Some((
@@ -267,7 +268,7 @@ impl Client {
         backlog.messages.push_back((
             request,
             bytes,
-            self.local.node().memory().storing.charge(bytes),
+            self.local.node().memory().storing.charge(content_bytes),
         ));
         backlog.len.store(backlog.messages.len(), Ordering::Relaxed);
     }
@@ -396,7 +397,9 @@ impl Client {
     /// stays for the publishers that do not wait.
     pub(in crate::actor::client) fn exceeds_waiting_bytes(&self, bytes: usize) -> bool {
         let budget = &self.local.node().memory().storing;
-        bytes > STORING_BYTES_MAX || (bytes > STORING_BYTES_MIN && budget.used() > budget.max() / 2)
+        bytes > STORING_BYTES_MAX
+            || (bytes > WAITING_BYTES_MIN && budget.used() > budget.max() / 2)
+            || (bytes > 0 && budget.is_exceeded())
     }
 
     #[cfg(test)]

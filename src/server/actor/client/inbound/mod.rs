@@ -24,12 +24,6 @@ pub(super) use route::Storing;
 
 /// Reading from a client pauses while more than this many bytes of its messages wait to be stored.
 pub(super) const STORING_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// A client with no more than this waiting is read even if the node's budget for such bytes is used
-/// up.
-const STORING_BYTES_MIN: usize = 16 * 1024;
-/// While that budget is used up, a client has at most this many messages waiting for a retention.
-/// Each takes a task, which is far larger than a small message.
-const BEHIND_RETAINED_MAX: usize = 4;
 /// A larger message counts as this size. One message of any size therefore does not pause reading,
 /// so the client's pings are answered, but two large ones do.
 pub(super) const COUNTED_BYTES_MAX: usize = STORING_BYTES_MAX / 4 * 3;
@@ -117,10 +111,6 @@ impl Client {
             waiting.push(request);
         } else {
             self.offer(request);
-            if self.has_too_many_behind_retained() {
-                // Its result is handled after those of the earlier requests.
-                self.hold_publishes_until(std::future::ready(true));
-            }
         }
     }
 
@@ -137,18 +127,6 @@ impl Client {
         if let Some(claimed) = claimant.claim_for(&request.message, request.receive.is_some()) {
             self.hold_publishes_until(claimed);
         }
-    }
-
-    /// `stores_too_much` stops only the next read, and one read can hold hundreds of messages.
-    fn has_too_many_behind_retained(&self) -> bool {
-        let node = self.local.node();
-        self.deferred.len() >= BEHIND_RETAINED_MAX
-            && node.memory().storing.is_exceeded()
-            && !self.waits_for_order()
-            && self
-                .identity
-                .as_ref()
-                .is_some_and(|it| node.detours.routed(it.client()).is_some())
     }
 
     /// Holds back the client's messages if they could overtake the Will of an earlier connection.
@@ -221,14 +199,20 @@ impl Client {
             .is_some_and(|extras| extras.inbound.waiting_for_order.is_some())
     }
 
-    pub(super) fn stores_too_much(&self) -> bool {
-        self.inbound.storing_bytes > STORING_BYTES_MAX
-            || (self.inbound.storing_bytes > STORING_BYTES_MIN
-                && self.local.node().memory().storing.is_exceeded())
+    /// Whether the node's budget is exceeded, and the client already has something to be stored.
+    pub(super) fn waits_for_budget(&self) -> bool {
+        self.inbound.storing_bytes > 0 && self.local.node().memory().storing.is_exceeded()
     }
 
-    /// Whether the client's earlier messages or Wills keep it from being read.
+    pub(super) fn stores_too_much(&self) -> bool {
+        self.inbound.storing_bytes > STORING_BYTES_MAX || self.waits_for_budget()
+    }
+
+    /// Whether the client's earlier messages or Wills, or the node's budget, keep it from being read.
     pub(super) fn is_store_backlogged(&self) -> bool {
-        self.stores_too_much() || self.waits_for_order() || self.holds_too_much()
+        self.stores_too_much()
+            || self.waits_for_order()
+            || self.holds_too_much()
+            || self.is_in_read_queue()
     }
 }

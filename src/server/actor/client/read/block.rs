@@ -44,10 +44,11 @@ pub(super) enum ReadBlock {
     FirstWindow,
     /// The next packet needs the result of a pending request.
     Requests,
-    /// A message waits for the Will of an earlier connection or for a claim, or too many wait for a
-    /// retention. Each of these is a pending request.
+    /// A message waits for the Will of an earlier connection or for a claim. Each of these is a
+    /// pending request.
     Order,
-    /// Too many bytes wait to be stored, in pending requests.
+    /// Too many bytes of the client or of the node wait to be stored. The client has a pending
+    /// request. A connection that is about to end still handles what it has read.
     Storing,
     /// Too many messages are held, until a receiver has room or a request completes. A connection
     /// that is about to end still handles what it has read.
@@ -86,7 +87,7 @@ impl Client {
             ReadBlock::Requests
         } else if self.waits_for_order() {
             ReadBlock::Order
-        } else if input >= Input::Probe && self.stores_too_much() {
+        } else if self.stores_too_much() && (input >= Input::Probe || !self.is_about_to_end()) {
             ReadBlock::Storing
         } else if self.holds_too_much() && (input >= Input::Probe || !self.is_about_to_end()) {
             ReadBlock::Held
@@ -105,7 +106,7 @@ impl Client {
         self.read_block(input).is_none()
     }
 
-    fn is_about_to_end(&self) -> bool {
+    pub(super) fn is_about_to_end(&self) -> bool {
         self.has_takeover_flush() || self.writer.has_failed() || self.lifecycle.is_peer_gone()
     }
 

@@ -53,7 +53,7 @@ const ROWS: &[Row] = &[
     (ReadBlock::Order, Input::Packet, |client| {
         client.hold_publishes_until(std::future::pending())
     }),
-    (ReadBlock::Storing, Input::Probe, |client| {
+    (ReadBlock::Storing, Input::Packet, |client| {
         client.inbound.add_storing(STORING_BYTES_MAX + 1)
     }),
     (ReadBlock::Held, Input::Packet, |client| {
@@ -76,6 +76,28 @@ fn each_reason_blocks_its_input_and_the_later_ones() {
                 INPUTS.map(|input| client.read_block(input)),
                 INPUTS.map(|input| (input >= first).then_some(block))
             );
+        }
+    });
+}
+
+#[test]
+fn above_the_nodes_budget_only_a_client_with_nothing_waiting_is_read() {
+    let causes: [(_, fn(&mut Client)); 2] = [
+        (ReadBlock::Storing, |client| client.inbound.add_storing(1)),
+        (ReadBlock::Held, |client| client.set_held_bytes(1)),
+    ];
+    actix_rt::System::new().block_on(async {
+        for (block, cause) in causes {
+            let mut client = connected();
+            let charge = client.local.node().memory().storing.exceed(1);
+            assert_eq!(INPUTS.map(|input| client.read_block(input)), [None; 4]);
+            cause(&mut client);
+            assert_eq!(
+                INPUTS.map(|input| client.read_block(input)),
+                [Some(block); 4]
+            );
+            drop(charge);
+            assert_eq!(INPUTS.map(|input| client.read_block(input)), [None; 4]);
         }
     });
 }
@@ -106,15 +128,17 @@ fn a_socket_that_deliveries_have_filled_is_read() {
 fn a_wait_for_the_authorization_service_blocks_reads_only_when_memory_is_short() {
     actix_rt::System::new().block_on(async {
         let [small, large] = [1, 100_000].map(awaiting_answer);
-        for client in [&small, &large] {
+        let _charges = [&small, &large].map(|client| {
             assert!(client.has_unanswered() && client.may_take(Input::FirstRead));
             let budget = &client.local.node().memory().storing;
-            budget.add(budget.max());
-        }
+            budget.charge(budget.max())
+        });
         assert_eq!(INPUTS.map(|input| small.read_block(input)), [None; 4]);
         let expected =
             INPUTS.map(|input| (input >= Input::Probe).then_some(ReadBlock::Authorization));
         assert_eq!(INPUTS.map(|input| large.read_block(input)), expected);
+        let _charge = small.local.node().memory().storing.exceed(1);
+        assert_eq!(INPUTS.map(|input| small.read_block(input)), expected);
     });
 }
 

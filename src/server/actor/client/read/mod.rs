@@ -1,7 +1,8 @@
 //! Reads the socket. `block` decides whether it is read, and `decode` turns the bytes into packets.
 //!
 //! The bytes go into a buffer that is borrowed from the thread, so an idle connection owns none.
-//! `pause` and `rate_limit` slow the reads, and `takeover_flush` reads a connection to its end.
+//! `pause`, `rate_limit` and `storing_limit` slow the reads, and `takeover_flush` reads a connection
+//! to its end.
 
 mod block;
 #[cfg(test)]
@@ -9,6 +10,7 @@ mod block_test;
 mod decode;
 mod pause;
 mod rate_limit;
+mod storing_limit;
 mod takeover_flush;
 
 use std::num::NonZeroU64;
@@ -68,6 +70,8 @@ pub(super) struct Extras {
     rate: RateUsage,
     /// Input behind `partial` that waits for those limits.
     read_ahead: Option<Box<ReadAhead>>,
+    /// Set while a large PUBLISH waits for the node's budget.
+    turn: Option<storing_limit::Turn>,
     /// Pending takeover flushes. The senders are dropped once there is nothing left to read.
     takeover_flushes: Vec<oneshot::Sender<()>>,
 }
@@ -209,16 +213,18 @@ impl Client {
         }
     }
 
-    /// Reads up to `max` bytes. Returns 0 if none are available or the stream has ended.
+    /// Reads up to `max` bytes. Returns 0 if none are available, they must wait, or the stream has
+    /// ended.
     fn read_once(
         &mut self,
         max: usize,
         ctx: &mut Context<Self>,
         cx: &mut TaskContext<'_>,
     ) -> usize {
-        // Bytes that cannot be handled at once stay in the connection's own buffer.
-        let allowance = self.local.node().memory().buffers.receiving.allowance();
-        let max = self.rate_read_bytes(max.min(allowance));
+        let Poll::Ready(limit) = self.poll_read_limit(cx) else {
+            return 0;
+        };
+        let max = self.rate_read_bytes(max.min(limit));
         let outcome = READ_BUFFER.with_borrow_mut(|buffer| {
             let buffer = buffer
                 .get_mut(..max.min(READ_BUFFER_BYTES))
@@ -267,6 +273,7 @@ impl Client {
         self.reader.awaits_first_window = false;
         if !self.has_ended()
             && (self.waits_for_order()
+                || self.waits_for_budget()
                 || self.has_too_much_unanswered()
                 || self.has_packet_to_take())
         {

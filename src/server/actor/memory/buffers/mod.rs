@@ -6,6 +6,7 @@
 //! | `share.rs` | The table of shares |
 //! | `scale.rs` | Shrinks the limits as free memory shrinks |
 //! | `byte_budget.rs` | Counts the bytes in one stage |
+//! | `storing.rs` | The budget for messages that are not stored yet |
 //! | `payloads.rs` | Counts a payload once for all its holders |
 //! | `read_budget.rs` | Buffers for incomplete packets |
 //! | `socket_excess.rs` | Bounds the kernel's socket buffers |
@@ -16,5 +17,6 @@ pub mod read_budget;
 pub mod scale;
 mod share;
 pub(crate) mod socket_excess;
+pub mod storing;
 
 pub use share::Share;

@@ -96,7 +96,9 @@ impl BufferScale {
         let lacking = spare.saturating_sub_unsigned(coming).min(0).unsigned_abs();
         let floor = self.floor_bytes() as u64;
         let excess = held_bytes.saturating_sub(floor).min(lacking);
-        self.socket_excess.set(excess, floor / 2, self.period());
+        let is_urgent = spare.saturating_add_unsigned(floor) < 0;
+        self.socket_excess
+            .set(excess, floor / 2, self.period(), is_urgent);
     }
 
     /// The present limit of a buffer that may hold `max_bytes` while the whole budget is available.

@@ -14,6 +14,7 @@ use crate::actor::memory::buffers::Share;
 use crate::actor::memory::buffers::byte_budget::ByteBudget;
 use crate::actor::memory::buffers::payloads::PayloadHolders;
 use crate::actor::memory::buffers::scale::BufferScale;
+use crate::actor::memory::buffers::storing::StoringBudget;
 use crate::queue::ByteLimits;
 
 /// A queue is nearly full from this percentage of any of its limits.
@@ -32,7 +33,7 @@ pub struct Memory {
     pub hub_inboxes: Arc<ByteBudget>,
     /// Clients' messages that are not stored yet. While it is exceeded, the clients that contribute
     /// to it are not read.
-    pub storing: Arc<ByteBudget>,
+    pub storing: StoringBudget,
     /// Cached answers of the authorization service. While it is exceeded, the largest caches are
     /// emptied.
     pub(crate) answers: Arc<ByteBudget>,
@@ -58,7 +59,7 @@ impl Memory {
             buffers: BufferScale::new(resources.budget_share(1)),
             queued_bytes_max: AtomicUsize::new(limits.node),
             hub_inboxes: ByteBudget::new(resources.hub_inboxes_bytes()),
-            storing: ByteBudget::new(resources.storing_bytes()),
+            storing: StoringBudget::new(resources.storing_bytes()),
             answers: ByteBudget::new(resources.share(Share::Answers)),
             queued_bytes: AtomicIsize::new(0),
             payloads: Mutex::default(),
