@@ -13,6 +13,7 @@ pub struct MemoryMetrics {
     pub queues_max: IntGauge,
     pub hub_inboxes_used: IntGauge,
     pub storing_used: IntGauge,
+    pub allocated: IntGauge,
     #[doc(hidden)]
     pub limit: IntGauge,
     #[doc(hidden)]
@@ -46,7 +47,11 @@ impl MemoryMetrics {
             )?,
             storing_used: gauge(
                 "troupemq_memory_storing_bytes",
-                "Payloads from the node's clients that are not stored yet.",
+                "Messages from the node's clients that are not stored yet.",
+            )?,
+            allocated: gauge(
+                "troupemq_memory_allocated_bytes",
+                "The bytes that the program has allocated and not freed.",
             )?,
             limit: gauge(
                 "troupemq_memory_limit_bytes",

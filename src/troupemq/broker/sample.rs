@@ -119,6 +119,11 @@ impl Sampler {
             .memory
             .storing_used
             .set(gauge(memory.storing.used()));
+        #[cfg(not(troupemq_system_allocator))]
+        match allocated_bytes() {
+            Ok(bytes) => metrics.memory.allocated.set(gauge(bytes)),
+            Err(error) => tracing::debug!(%error, "cannot read the allocator's statistics"),
+        }
     }
 
     fn raft(&self, metrics: &Metrics) {
@@ -265,6 +270,13 @@ impl Sampled for Sampler {
         metrics.own.set_refills(self.storage.refills());
         metrics.own.storage_poisoned.set(i64::from(stats.poisoned));
     }
+}
+
+#[cfg(not(troupemq_system_allocator))]
+fn allocated_bytes() -> tikv_jemalloc_ctl::Result<usize> {
+    // jemalloc updates its statistics only when its epoch advances.
+    tikv_jemalloc_ctl::epoch::advance()?;
+    tikv_jemalloc_ctl::stats::allocated::read()
 }
 
 fn set_damage(metrics: &DamageMetrics, status: DamageStatus) {

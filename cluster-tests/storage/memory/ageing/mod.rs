@@ -7,6 +7,7 @@ mod constant;
 mod growing;
 mod load;
 mod nodes;
+mod soak;
 
 use std::time::Duration;
 
