@@ -161,7 +161,6 @@ async fn replay_and_retain_are_separate_flags() {
     assert_eq!(third.flags().await, (String::new(), false, false));
     assert_eq!(reader.status("/mqtt?topic=sensors/a").await, 404);
 
-    // The cache misses what is published while no filter matches.
     drop((first, second, third));
     wait::until_async("the filters are gone", SOON, async || {
         (client.publish("sensors/probe", b"", AtLeastOnce).await
@@ -175,6 +174,34 @@ async fn replay_and_retain_are_separate_flags() {
     let mut fourth = reader.stream("").await;
     assert_eq!(fourth.flags().await, ("later".into(), false, true));
     fourth.nothing().await;
+}
+
+#[tokio::test]
+async fn a_last_value_is_forgotten_with_the_last_filter_that_matches_it() {
+    let _permit = acquire(Weight::Node);
+    let (node, reader) = start("<subscriptions><topic>kept</topic></subscriptions>");
+    let mut client = publisher(&node).await;
+    let mut all = reader.stream("topic=%23").await;
+    let _kept = reader.stream("topic=kept").await;
+    for topic in ["door", "window", "kept"] {
+        client.publish(topic, b"locked", AtLeastOnce).await;
+        assert_eq!(all.data().await, "locked");
+    }
+    let _window = reader.stream("topic=window").await;
+    drop(all);
+    wait::until_async("the filter is gone", SOON, async || {
+        (client.publish("door", b"open", AtLeastOnce).await == ReasonCode::NoMatchingSubscribers)
+            .then_some(())
+    })
+    .await;
+    assert_eq!(reader.status("/mqtt?topic=door").await, 404);
+    for topic in ["window", "kept"] {
+        let (_, last) = reader.json(&format!("/mqtt?topic={topic}")).await;
+        assert_eq!(last["payload"], "locked", "{topic}");
+    }
+    let mut door = reader.stream("topic=door").await;
+    client.publish("door", b"live", AtLeastOnce).await;
+    assert_eq!(door.data().await, "live");
 }
 
 #[tokio::test]

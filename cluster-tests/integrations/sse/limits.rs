@@ -16,7 +16,7 @@ use crate::harness::{QUIET, SOON, repository};
 const QUEUE_FULL: &str = "troupemq_sse_dropped_total{reason=\"queue-full\"}";
 
 #[tokio::test]
-async fn a_client_that_does_not_read_loses_only_its_own_newest_messages() {
+async fn the_stream_of_a_client_that_does_not_read_ends_without_a_gap() {
     let _permit = acquire(Weight::Node);
     let (node, reader) = start(
         "<per-connection-queue-capacity>16</per-connection-queue-capacity><keep-alive-ms>200</keep-alive-ms>",
@@ -35,17 +35,15 @@ async fn a_client_that_does_not_read_loses_only_its_own_newest_messages() {
             sent += 1;
         }
     }
-    let dropped = node.metric(QUEUE_FULL) as usize;
-    let mut numbers = Vec::new();
-    while numbers.len() < sent - dropped {
-        numbers.push(slow.data().await[..6].parse::<usize>().unwrap());
-    }
-    assert!(
-        numbers.is_sorted() && numbers[..16] == (0..16).collect::<Vec<_>>(),
-        "{numbers:?}"
-    );
-    client.publish("sensors/a", b"after", AtLeastOnce).await;
-    assert_eq!(slow.data().await, "after");
+    client.publish("sensors/a", b"last", AtLeastOnce).await;
+    assert_eq!(fast.data().await, "last");
+    let numbers: Vec<usize> = (slow.rest().await.iter())
+        .map(|data| data[..6].parse().unwrap())
+        .collect();
+    assert_eq!(numbers, Vec::from_iter(0..numbers.len()));
+    assert!((16..sent).contains(&numbers.len()), "{numbers:?}");
+    let dropped = sent + 1 - numbers.len();
+    assert_eq!(reader.stream("").await.data().await, "last");
     assert_eq!(
         reader.json("/mqtt/stats").await.1["messagesDropped"],
         dropped

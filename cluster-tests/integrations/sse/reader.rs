@@ -165,6 +165,16 @@ impl Stream {
         assert_eq!(self.try_data(QUIET).await, None);
     }
 
+    /// The first data line of each event until the response ends.
+    pub async fn rest(&mut self) -> Vec<String> {
+        let mut all = Vec::new();
+        while let Some(frame) = timeout(SOON, self.read()).await.expect("the end in time") {
+            let data = frame.lines().find_map(|line| line.strip_prefix("data:"));
+            all.extend(data.map(str::to_owned));
+        }
+        all
+    }
+
     /// Expects the response to end without a further event.
     pub async fn ends(mut self) {
         assert_eq!(

@@ -35,18 +35,6 @@ impl Cache {
         self.entries.values().len()
     }
 
-    /// Grows with each stored message.
-    pub(super) fn turn(&self) -> u64 {
-        self.turn
-    }
-
-    /// Whether the topic's entry was stored after this turn.
-    pub(super) fn is_stored_after(&self, topic: &str, turn: u64) -> bool {
-        self.entries
-            .peek(topic)
-            .is_some_and(|entry| entry.stored_turn > turn)
-    }
-
     pub(super) fn bytes(&self) -> usize {
         self.entries.bytes()
     }
@@ -92,6 +80,14 @@ impl Cache {
         self.entries
             .touch(topic)
             .map(|entry| Arc::clone(&entry.event))
+    }
+
+    /// Removes the entries that match a filter, except those whose topic `is_kept`.
+    pub(super) fn remove_matching(&mut self, filter: &str, is_kept: impl Fn(&str) -> bool) {
+        let topics = self.by_topic.matching(filter).map(|it| it.topic.clone());
+        for topic in topics.filter(|it| !is_kept(it)).collect::<Vec<_>>() {
+            self.remove(&topic);
+        }
     }
 
     /// The entries that match a filter, oldest first.

@@ -29,7 +29,8 @@ pub(super) async fn run(client: InternalClient, router: Arc<Router>, reporter: R
         name: "sse".into(),
         messages_max: MESSAGES_MAX,
         bytes_max: usize::MAX,
-        overflow: Overflow::DropNewest,
+        // After a dropped message, a stream could have a gap and the cache an old value.
+        overflow: Overflow::End,
     };
     loop {
         if let Ok(subscription) = client.subscribe(&[""; 0], limits.clone()).await {

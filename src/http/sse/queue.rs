@@ -1,4 +1,7 @@
 //! The live messages that wait for one stream.
+//!
+//! A client could not notice a gap between two events. So a queue that has dropped an event takes no
+//! later one, and its stream ends. The client then reconnects, and gets the last values.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -9,7 +12,6 @@ use troupemq_mqtt::QoS;
 use troupemq_server::actor::memory::buffers::scale::BufferScale;
 
 use super::event::Event;
-use super::router::Cached;
 
 #[derive(Clone, Copy)]
 pub(super) struct StreamLimits {
@@ -35,7 +37,7 @@ pub(super) struct Queue {
 #[derive(Default)]
 struct State {
     /// The cached messages that precede `events`. `None` once the stream has started.
-    replay: Option<Vec<Cached>>,
+    replay: Option<Vec<Arc<Event>>>,
     events: VecDeque<Arc<Event>>,
     bytes: usize,
     waker: Option<Waker>,
@@ -46,7 +48,7 @@ struct State {
 }
 
 impl Queue {
-    pub(super) fn new(qos: QoS, replay: Vec<Cached>) -> Self {
+    pub(super) fn new(qos: QoS, replay: Vec<Arc<Event>>) -> Self {
         Self {
             qos,
             state: Mutex::new(State {
@@ -57,26 +59,32 @@ impl Queue {
     }
 
     /// Replaces the replay and discards the events, unless the stream has started.
-    pub(super) fn restart(&self, replay: &[Cached]) {
+    pub(super) fn restart(&self, replay: &[Arc<Event>]) {
         let mut state = self.state.lock();
         if state.replay.is_some() {
             state.replay = Some(replay.to_vec());
             state.events = VecDeque::new();
             state.bytes = 0;
+            state.dropped = 0;
         }
     }
 
     /// Returns the cached messages that the stream begins with.
-    pub(super) fn start(&self) -> Vec<Cached> {
+    pub(super) fn start(&self) -> Vec<Arc<Event>> {
         self.state.lock().replay.take().unwrap_or_default()
     }
 
     /// Adds an event, or drops it and returns how many this queue has dropped. The limit on the
-    /// length applies only while the socket is full, so a client that keeps up loses no burst.
+    /// length applies only while the socket is full, so no burst ends a stream that keeps up.
     pub(super) fn push(&self, event: &Arc<Event>, limits: StreamLimits) -> Result<(), u64> {
         let mut state = self.state.lock();
+        if state.is_closed {
+            return Ok(());
+        }
+        state.waker.take().into_iter().for_each(Waker::wake);
         let is_too_long = state.is_blocked && state.events.len() >= limits.len;
-        if is_too_long
+        if state.dropped > 0
+            || is_too_long
             || (!state.events.is_empty() && state.bytes + event.size_bytes() > limits.bytes)
         {
             state.dropped += 1;
@@ -84,7 +92,6 @@ impl Queue {
         }
         state.bytes += event.size_bytes();
         state.events.push_back(Arc::clone(event));
-        state.waker.take().into_iter().for_each(Waker::wake);
         Ok(())
     }
 
@@ -117,7 +124,7 @@ impl Queue {
     /// Resolves to true if an event waits, and to false if the stream must end.
     pub(super) fn poll_ready(&self, cx: &Context<'_>) -> Poll<bool> {
         let mut state = self.state.lock();
-        if !state.events.is_empty() || state.is_closed {
+        if !state.events.is_empty() || state.is_closed || state.dropped > 0 {
             return Poll::Ready(!state.events.is_empty());
         }
         state.waker = Some(cx.waker().clone());
@@ -138,20 +145,34 @@ mod tests {
         ))
     }
 
+    fn poll(queue: &Queue) -> Poll<bool> {
+        queue.poll_ready(&Context::from_waker(Waker::noop()))
+    }
+
     #[test]
-    fn a_blocked_stream_drops_the_newest_message() {
-        let queue = Queue::new(QoS::AtLeastOnce, Vec::new());
+    fn a_stream_ends_before_the_first_event_that_it_would_miss() {
         let limits = StreamLimits {
-            len: 256,
+            len: 2,
             bytes: usize::MAX,
         };
-        queue.set_blocked(true);
-        (1..=256).for_each(|number| queue.push(&event(&number.to_string()), limits).unwrap());
-        assert_eq!(queue.push(&event("257"), limits), Err(1));
-        assert_eq!(queue.pop().unwrap().message.payload, "1");
-        assert_eq!(queue.push(&event("258"), limits), Ok(()));
-        queue.set_blocked(false);
-        assert_eq!(queue.push(&event("259"), limits), Ok(()));
+        for overflows in [true, false] {
+            let queue = Queue::new(QoS::AtLeastOnce, Vec::new());
+            queue.set_blocked(true);
+            queue.push(&event("1"), limits).unwrap();
+            queue.push(&event("2"), limits).unwrap();
+            if overflows {
+                assert_eq!(queue.push(&event("3"), limits), Err(1));
+            } else {
+                queue.close();
+            }
+            queue.set_blocked(false);
+            for expected in ["1", "2"] {
+                assert_eq!(poll(&queue), Poll::Ready(true));
+                assert_eq!(queue.pop().unwrap().message.payload, expected);
+                assert_eq!(queue.push(&event("later"), limits).is_err(), overflows);
+            }
+            assert_eq!(poll(&queue), Poll::Ready(false));
+        }
     }
 
     #[test]
@@ -162,12 +183,9 @@ mod tests {
             bytes: usize::MAX,
         };
         queue.push(&event("1"), limits).unwrap();
-        queue.restart(&[Cached {
-            event: event("2"),
-            is_watched: true,
-        }]);
+        queue.restart(&[event("2")]);
         queue.push(&event("3"), limits).unwrap();
-        assert_eq!(queue.start()[0].event.message.payload, "2");
+        assert_eq!(queue.start()[0].message.payload, "2");
         queue.restart(&[]);
         assert_eq!(queue.pop().unwrap().message.payload, "3");
     }

@@ -6,13 +6,13 @@ use std::sync::Arc;
 
 use bytestring::ByteString;
 use troupemq_core::replica::ShardId;
-use troupemq_mqtt::{Message, Origin, QoS};
+use troupemq_mqtt::{Message, QoS};
 use troupemq_server::actor::context::ServerContext;
 use troupemq_server::presence;
 
 use super::event::Event;
 use super::queue::Queue;
-use super::router::{Cached, Router};
+use super::router::Router;
 
 /// Retained messages read under one lock of a shard.
 const PAGE: usize = 128;
@@ -29,11 +29,6 @@ fn is_copy(retained: &Message, live: &Message) -> bool {
         && live.payload == retained.payload
 }
 
-/// Whether a retained message was published after a cached one, while no filter matched its topic.
-pub(super) fn supersedes(retained: &Message, cached: &Message) -> bool {
-    retained.received_at_ms > cached.received_at_ms && !is_copy(retained, cached)
-}
-
 /// `None` if the topic's shard cannot be read.
 fn retained_of(node: &ServerContext, topic: &str, wall_ms: u64) -> Option<Vec<Arc<Message>>> {
     node.cluster()?.read(node.shard_of(topic), |state| {
@@ -42,29 +37,17 @@ fn retained_of(node: &ServerContext, topic: &str, wall_ms: u64) -> Option<Vec<Ar
 }
 
 /// Whether a cached message is still the last value that this node can know. If not, it is removed.
-fn is_current(node: &ServerContext, router: &Router, cached: &Cached, wall_ms: u64) -> bool {
-    let Cached {
-        event: cached,
-        is_watched,
-    } = cached;
+fn is_current(node: &ServerContext, router: &Router, cached: &Arc<Event>, wall_ms: u64) -> bool {
     let message = &cached.message;
-    let is_stored = message.retain && matches!(message.origin, Origin::Client(_));
-    let agrees_with_store = || {
-        retained_of(node, &message.topic, wall_ms).is_none_or(|found| match found.first() {
-            // The times cannot order two messages that are this close, but the store has.
-            Some(retained)
-                if is_stored && retained.received_at_ms + SKEW_MS >= message.received_at_ms =>
-            {
-                is_copy(retained, message)
-            }
-            Some(retained) => !supersedes(retained, message),
-            // The retained message was deleted, unless it has yet to arrive.
-            None => {
-                !cached.retain && (!is_stored || wall_ms < message.received_at_ms + IN_TRANSIT_MS)
-            }
+    // A message that was read from the store can have been replaced or deleted before it was cached.
+    let is_still_stored = || {
+        retained_of(node, &message.topic, wall_ms).is_some_and(|found| {
+            found
+                .first()
+                .is_some_and(|it| it.payload == message.payload)
         })
     };
-    let is_current = !message.is_expired(wall_ms) && (*is_watched || agrees_with_store());
+    let is_current = !message.is_expired(wall_ms) && (!cached.retain || is_still_stored());
     if !is_current {
         router.forget(cached);
     }
@@ -84,7 +67,7 @@ pub(super) fn last_value(
     let cached = router
         .cached(topic)
         .filter(|cached| is_current(node, router, cached, wall_ms));
-    cached.map(|cached| cached.event).or_else(|| {
+    cached.or_else(|| {
         Some(Arc::new(Event::new(
             retained_of(node, topic, wall_ms)?.pop()?,
             QoS::ExactlyOnce,
@@ -95,7 +78,7 @@ pub(super) fn last_value(
 
 /// The start of one stream.
 pub(super) struct Replay {
-    cached: VecDeque<Cached>,
+    cached: VecDeque<Arc<Event>>,
     /// The topics that need no retained message.
     replayed: HashSet<ByteString>,
     /// The shard to read next, and the last topic read from it.
@@ -117,7 +100,7 @@ pub(super) enum Next {
 }
 
 impl Replay {
-    pub(super) fn new(cached: Vec<Cached>) -> Self {
+    pub(super) fn new(cached: Vec<Arc<Event>>) -> Self {
         Self {
             cached: cached.into(),
             replayed: HashSet::new(),
@@ -139,8 +122,8 @@ impl Replay {
             if !is_current(node, router, &cached, wall_ms) {
                 return Next::Pending;
             }
-            self.replayed.insert(cached.event.message.topic.clone());
-            return Next::Cached(cached.event);
+            self.replayed.insert(cached.message.topic.clone());
+            return Next::Cached(cached);
         }
         if !self.unchecked.is_empty() {
             let waiting = queue.waiting();

@@ -4,6 +4,9 @@
 //! is either in its replay or in its queue. If its filter is new, the replay is taken again when
 //! the feed subscribes, because until then messages arrive only while another filter happens to
 //! match them.
+//!
+//! The cache has only *watched* topics, which match a filter that the feed subscribes to. It would
+//! miss the next message of any other.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -26,8 +29,6 @@ use super::metrics::SseMetrics;
 use super::queue::{Queue, StreamLimits};
 use super::settings::SseSettings;
 
-/// A stream's first drop is logged, and then one in this many.
-const DROPS_PER_WARNING: u64 = 1000;
 const DRAIN_MAX: Duration = Duration::from_secs(1);
 
 /// The index only matches, so its options have no effect.
@@ -78,16 +79,8 @@ struct Filter {
     configured_qos: Option<QoS>,
     /// Whether all nodes know the subscription.
     is_subscribed: watch::Sender<bool>,
-    /// The cache's turn when the feed began to subscribe. `None` before that.
-    added_turn: Option<u64>,
-}
-
-/// A message from the cache.
-#[derive(Clone)]
-pub(super) struct Cached {
-    pub(super) event: Arc<Event>,
-    /// A filter has matched the topic ever since, so the cache has missed no later message.
-    pub(super) is_watched: bool,
+    /// Whether the feed has begun to subscribe.
+    is_watched: bool,
 }
 
 /// A stream's place in the router. Dropping it frees the place.
@@ -168,7 +161,7 @@ impl Router {
                 queues: HashMap::new(),
                 configured_qos: None,
                 is_subscribed: watch::Sender::new(false),
-                added_turn: None,
+                is_watched: false,
             }
         })
     }
@@ -196,7 +189,7 @@ impl Router {
         state.streams += 1;
         state.next_stream += 1;
         let id = state.next_stream;
-        let queue = Arc::new(Queue::new(qos, self.replay(&state, filter)));
+        let queue = Arc::new(Queue::new(qos, state.cache.matching(filter)));
         // Without the cache, a retained message that was dispatched just now is only in the store,
         // and maybe not yet. The feed waits for such messages when it confirms a filter.
         let must_confirm = !self.has_cache && state.changed.insert(filter.clone());
@@ -220,27 +213,18 @@ impl Router {
         })
     }
 
-    /// The cached messages that match a filter, oldest first.
-    fn replay(&self, state: &State, filter: &str) -> Vec<Cached> {
-        state
-            .cache
-            .matching(filter)
-            .into_iter()
-            .map(|event| self.describe(state, event))
-            .collect()
+    fn is_watched(&self, filters: &HashMap<ByteString, Filter>, topic: &str) -> bool {
+        let matches = self.index.matches(topic, None);
+        let matching = matches.clients.iter();
+        matching
+            .filter_map(|found| filters.get(&found.route.client))
+            .any(|entry| entry.is_watched)
     }
 
-    fn describe(&self, state: &State, event: Arc<Event>) -> Cached {
-        let topic = &event.message.topic;
-        let matches = self.index.matches(topic, None);
-        let mut turns = matches
-            .clients
-            .iter()
-            .filter_map(|found| state.filters.get(&found.route.client)?.added_turn);
-        Cached {
-            is_watched: turns.any(|turn| state.cache.is_stored_after(topic, turn)),
-            event,
-        }
+    /// Removes the cached messages that only this filter has kept current.
+    fn forget_unwatched(&self, state: &mut State, filter: &str) {
+        let State { cache, filters, .. } = state;
+        cache.remove_matching(filter, |topic| self.is_watched(filters, topic));
     }
 
     /// Waits until the messages that have reached this node are in the queues.
@@ -283,11 +267,12 @@ impl Router {
         let subscribed = filters()
             .filter_map(|(_, entry)| entry.configured_qos)
             .chain(queues().map(|(_, queue)| queue.qos));
-        // No filter matches if its last stream has just left. The message still replaces the cached
-        // one.
+        // No filter matches if its last stream has just left.
         let qos = subscribed.max().unwrap_or(message.qos);
         let event = Arc::new(Event::new(message, qos, false).counted_in(&self.event_bytes));
-        state.cache.put(&event);
+        if filters().any(|(_, entry)| entry.is_watched) {
+            state.cache.put(&event);
+        }
         if queues().next().is_some() && state.rate.as_mut().is_some_and(|rate| !rate.take(mono_ms))
         {
             self.metrics.dropped_rate.inc();
@@ -309,12 +294,11 @@ impl Router {
                     continue;
                 };
                 self.metrics.dropped_slow.inc();
-                if dropped % DROPS_PER_WARNING == 1 {
+                if dropped == 1 {
                     warn_limited!(
                         DROPPED,
                         ?filter,
-                        dropped,
-                        "an SSE client reads too slowly; dropping its newest messages"
+                        "an SSE client reads too slowly; ending its stream"
                     );
                 }
             }
@@ -322,21 +306,16 @@ impl Router {
         self.observe(state);
     }
 
-    pub(super) fn cached(&self, topic: &str) -> Option<Cached> {
-        let mut state = self.state.lock();
-        let event = state.cache.get(topic)?;
-        Some(self.describe(&state, event))
+    pub(super) fn cached(&self, topic: &str) -> Option<Arc<Event>> {
+        self.state.lock().cache.get(topic)
     }
 
-    /// Wraps a retained message, and caches it unless the cache has a later message of its topic.
+    /// Wraps a retained message, and caches it unless the cache has a message of its topic.
     pub(super) fn retained(&self, message: Arc<Message>, qos: QoS) -> Arc<Event> {
         let event = Arc::new(Event::new(message, qos, true).counted_in(&self.event_bytes));
+        let topic = &event.message.topic;
         let mut state = self.state.lock();
-        if state
-            .cache
-            .peek(&event.message.topic)
-            .is_none_or(|cached| super::replay::supersedes(&event.message, &cached.message))
-        {
+        if state.cache.peek(topic).is_none() && self.is_watched(&state.filters, topic) {
             state.cache.put(&event);
             self.observe(&state);
         }
@@ -383,16 +362,14 @@ impl Router {
         state: &mut State,
         filter: &ByteString,
     ) -> Option<watch::Sender<bool>> {
-        let entry = state.filters.get(filter)?;
-        if entry.added_turn.is_none() {
-            let replay = self.replay(state, filter);
+        let entry = state.filters.get_mut(filter)?;
+        if !std::mem::replace(&mut entry.is_watched, true) {
+            let replay = state.cache.matching(filter);
             entry
                 .queues
                 .values()
                 .for_each(|queue| queue.restart(&replay));
         }
-        let entry = state.filters.get_mut(filter)?;
-        entry.added_turn.get_or_insert_with(|| state.cache.turn());
         Some(entry.is_subscribed.clone())
     }
 
@@ -400,8 +377,10 @@ impl Router {
     pub(super) fn retry(&self, filter: ByteString) {
         let mut state = self.state.lock();
         if let Some(entry) = state.filters.get_mut(&filter) {
-            entry.added_turn = None;
+            entry.is_watched = false;
         }
+        self.forget_unwatched(&mut state, &filter);
+        self.observe(&state);
         state.changed.insert(filter);
         self.filters_changed.notify_one();
     }
@@ -411,7 +390,8 @@ impl Router {
     pub(super) fn interrupt(&self) {
         let mut guard = self.state.lock();
         let state = &mut *guard;
-        for (filter, entry) in &state.filters {
+        for (filter, entry) in &mut state.filters {
+            entry.is_watched = false;
             entry.is_subscribed.send_replace(false);
             entry.queues.values().for_each(|queue| queue.close());
             state.changed.insert(filter.clone());
@@ -436,6 +416,7 @@ impl Drop for Listener {
         if is_unused {
             state.filters.remove(filter);
             router.index.remove_client(filter);
+            router.forget_unwatched(&mut state, filter);
             state.changed.insert(filter.clone());
             router.filters_changed.notify_one();
         }

@@ -45,7 +45,7 @@ async function check(page, origin) {
 
   assert.equal(await open(page, `access_token=${token}`, false), true);
   const payloads = ['21.5', '', ' leading space', 'a\n\nevent:forged\nid:x\ndata:b\n', ':comment', 'grüße 🚀', 'a\r\nb\rc', 'last'];
-  for (const payload of payloads) await client.publishAsync('sensors/t', payload, { qos: 1 });
+  for (const payload of payloads) await client.publishAsync('sensors/t', payload, { qos: 1, retain: payload === 'last' });
   const found = await events(page, payloads.length);
   assert.deepEqual(found.map(([type, data]) => [type, data]), payloads.map((text) => ['mqtt-message', text.replace(/\r\n?/g, '\n')]));
   found.forEach(([, , id], number) => assert.match(id, new RegExp(`^sensors/t-\\d{13}-${number}$`)));
