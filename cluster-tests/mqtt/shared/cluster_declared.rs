@@ -4,9 +4,9 @@ use troupemq_mqtt::packet::{RetainHandling, Subscribe, SubscriptionOptions, Subs
 use troupemq_mqtt::{Packet, QoS, ReasonCode};
 
 use crate::harness::client::{Client, Options, user_property};
-use crate::harness::config::{Config, several_shards};
+use crate::harness::config::{Config, NO_MEMBER_WAIT, several_shards};
 use crate::harness::hashes::shard_of;
-use crate::harness::kit::queue_full_at;
+use crate::harness::kit::{node_with, queue_full_at};
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 use crate::harness::trio::Trio;
@@ -228,8 +228,7 @@ async fn a_group_is_removed_with_a_warning_only_when_no_node_declares_it() {
 #[tokio::test]
 async fn the_messages_that_end_with_the_last_member_of_an_undeclared_group_are_logged() {
     let _permit = acquire(Weight::Node);
-    let mut node = Node::new(Config::default());
-    node.start();
+    let node = node_with(NO_MEMBER_WAIT);
     let mut member = Client::connect(node.mqtt(), &Options::v5("member").manual_ack()).await;
     member.subscribe("$share/g/t", QoS::AtLeastOnce).await;
     member.publish("t", b"unfinished", QoS::AtLeastOnce).await;

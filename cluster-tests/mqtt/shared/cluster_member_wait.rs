@@ -1,4 +1,4 @@
-//! A shared subscription keeps its queue while it waits for a member whose connection has ended.
+//! A shared subscription keeps its queue while it waits for a member, however the last one left.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -10,7 +10,7 @@ use troupemq_mqtt::ReasonCode;
 
 use crate::cluster::faults::kit::resume;
 use crate::harness::client::{Client, Options, Session, user_property};
-use crate::harness::config::{Config, NO_GRACE_PERIOD};
+use crate::harness::config::{Config, NO_GRACE_PERIOD, several_shards};
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 use crate::harness::trio::{Trio, leader_of};
@@ -147,15 +147,18 @@ async fn a_wait_outlasts_a_rolling_restart_and_its_changes_of_leader() {
 #[tokio::test]
 async fn a_single_node_keeps_the_backlog_through_a_restart() {
     let _permit = acquire(Weight::Node);
-    for is_killed in [false, true] {
+    for (is_killed, unsubscribes) in [(false, false), (true, false), (true, true)] {
         let mut node = Node::ready(Config::default());
-        let _old = join(Client::connect(node.mqtt(), &worker("old")).await).await;
+        let mut old = join(Client::connect(node.mqtt(), &worker("old")).await).await;
         fill(
             &mut Client::connect(node.mqtt(), &Options::v5("publisher")).await,
             "jobs",
             0..200,
         )
         .await;
+        if unsubscribes {
+            old.unsubscribe(GROUP).await;
+        }
         if is_killed {
             node.kill()
         } else {
@@ -240,22 +243,75 @@ async fn a_group_waits_for_the_grace_period_however_its_only_member_leaves() {
     }
 }
 
+/// With several shards, most members have another shard than their group's queue.
 #[tokio::test]
-async fn a_group_ends_at_once_with_unsubscribe_and_without_a_grace_period_with_disconnect() {
+async fn a_backlog_waits_after_unsubscribe_and_an_empty_group_ends_with_it() {
+    let trio = Trio::ready_with(Weight::Cluster, |config| {
+        config.mqtt = queues(NO_GRACE_PERIOD).mqtt;
+        several_shards(config);
+    });
+    let mut publisher = Client::connect(trio.mqtt(0), &Options::v5("publisher")).await;
+    for round in 0..6 {
+        let topic = format!("jobs/{round}");
+        let filter = format!("$share/workers/{topic}");
+        let address = trio.mqtt(round % 3);
+        let mut old = Client::connect(address, &worker(&format!("old-{round}"))).await;
+        old.subscribe(&filter, AtLeastOnce).await;
+        fill(&mut publisher, &topic, 0..20).await;
+        old.message().await;
+        old.unsubscribe(&filter).await;
+        fill(&mut publisher, &topic, 20..25).await;
+        old.disconnect().await;
+
+        let mut new = Client::connect(address, &worker(&format!("new-{round}"))).await;
+        new.subscribe(&filter, AtLeastOnce).await;
+        drain(&mut new, 0..25).await;
+        new.unsubscribe(&filter).await;
+        let code = publisher.publish(&topic, b"late", AtLeastOnce).await;
+        assert_eq!(code, ReasonCode::NoMatchingSubscribers, "{topic}");
+    }
+    assert_eq!(counted(&trio.nodes, ENDED), 0);
+}
+
+#[tokio::test]
+async fn a_backlog_waits_for_member_wait_however_the_last_session_ends() {
+    const WAIT: Duration = Duration::from_secs(3);
     let _permit = acquire(Weight::Node);
-    for (config, unsubscribes) in [(Config::default(), true), (queues(NO_GRACE_PERIOD), false)] {
-        let nodes = [Node::ready(config)];
-        let mut last = join(Client::connect(nodes[0].mqtt(), &worker("last")).await).await;
-        let mut publisher = Client::connect(nodes[0].mqtt(), &Options::v5("publisher")).await;
-        fill(&mut publisher, "jobs", 0..20).await;
-        if unsubscribes {
-            last.unsubscribe(GROUP).await;
+    let mut config = queues(NO_GRACE_PERIOD);
+    config.mqtt += "<shared-subscriptions><member-wait>3</member-wait></shared-subscriptions>";
+    several_shards(&mut config);
+    let nodes = [Node::ready(config)];
+    let address = nodes[0].mqtt();
+    let mut reports = Client::connect(address, &Options::v5("reports")).await;
+    reports.subscribe("$dropped/jobs", AtLeastOnce).await;
+    let ways = ["unsubscribe", "disconnect", "expiry", "clean-start"].repeat(2);
+    let mut members = Vec::new();
+    for (number, way) in ways.iter().enumerate() {
+        let options = worker(&format!("{way}-{number}"));
+        let options = match *way {
+            "expiry" => options.expiry(1),
+            "clean-start" => options.persistent(),
+            _ => options,
+        };
+        let mut member = Client::connect(address, &options).await;
+        let filter = format!("$share/{number}/jobs");
+        member.subscribe(&filter, AtLeastOnce).await;
+        members.push((member, options, filter));
+    }
+    let mut publisher = Client::connect(address, &Options::v5("publisher")).await;
+    fill(&mut publisher, "jobs", 0..1).await;
+    let left = Instant::now();
+    for (way, (mut member, options, filter)) in ways.iter().zip(members) {
+        if *way == "unsubscribe" {
+            member.unsubscribe(&filter).await;
         }
-        last.disconnect().await;
-        wait::until("the group ends", SOON, || {
-            (counted(&nodes, ENDED) == 20).then_some(())
-        });
-        let code = publisher.publish("jobs", b"late", AtLeastOnce).await;
-        assert_eq!(code, ReasonCode::NoMatchingSubscribers);
+        member.disconnect().await;
+        if *way == "clean-start" {
+            Client::connect(address, &Options::v5(options.client_id())).await;
+        }
+    }
+    for _ in &ways {
+        let report = reports.message().await;
+        assert!(left.elapsed() >= WAIT, "{report:?}");
     }
 }

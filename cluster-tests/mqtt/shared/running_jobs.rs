@@ -95,7 +95,7 @@ async fn a_member_that_unsubscribes_finishes_its_jobs() {
 async fn the_jobs_that_the_last_member_finishes_after_unsubscribe_are_not_dropped() {
     const FILTER: &str = "$share/plain/jobs";
     let _permit = acquire(Weight::Node);
-    let node = start();
+    let node = node_with(NO_MEMBER_WAIT);
     let mut source = Client::connect(node.mqtt(), &Options::v3("source")).await;
     let mut reports = member(node.mqtt(), Options::v5(""), "$dropped/#", AtLeastOnce).await;
     let options = Options::v5("last").manual_ack().receive_maximum(10);

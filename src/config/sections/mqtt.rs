@@ -267,7 +267,7 @@ fn messaging_rules() -> Vec<Rule> {
             MEMBER_WAIT,
             0..=86_400,
             "How long a shared subscription [keeps its queue](shared-subscriptions.md#when-a-shared-subscription-ends) \
-             after a member has gone without sending UNSUBSCRIBE. With 0, it does not wait.",
+             after its last member has left. With 0, it does not wait.",
         )
         .if_absent("the grace period, or 60 without one")
         .unit("s")

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use bytestring::ByteString;
 
+use super::queues::WaitCause;
 use super::records::{ChannelId, QueueOwner};
 use crate::mqtt::GroupId;
 
@@ -21,7 +22,7 @@ pub(super) enum DueKey {
     /// A channel has work that is due.
     Channel(ChannelId),
     /// A shared subscription stops waiting for its members.
-    Waiting(GroupId),
+    Waiting(GroupId, WaitCause),
 }
 
 /// All due times of a shard.

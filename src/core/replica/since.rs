@@ -138,3 +138,7 @@ pub const ESCAPED_DROP_DETAILS: u16 = 11;
 pub const ABANDONED_DROPS: u16 = 11;
 /// A subscription stores its cursor into the retained messages.
 pub const SUBSCRIBE_CURSORS: u16 = 11;
+
+/// `Extension::ReviewBacklog`: a shared subscription that holds messages waits however its last
+/// member has left.
+pub const BACKLOG_WAITS: u16 = 12;

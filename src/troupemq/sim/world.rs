@@ -8,7 +8,7 @@ use rand::{Rng, SeedableRng};
 
 use crate::cluster::Protocol;
 use crate::mqtt::QoS;
-use crate::replica::ShardId;
+use crate::replica::{ShardId, State};
 use crate::storage::store::SimulatedDisk;
 use troupemq_core::fault_injection::{self, InjectedFault};
 
@@ -305,6 +305,7 @@ impl World {
             return self.oracle.coverage.hit("runs that need an operator");
         }
         self.await_idle_clients();
+        self.await_ended_groups();
         let mut delivered = (
             self.oracle.coverage.count("messages delivered"),
             self.now_ms,
@@ -339,6 +340,22 @@ impl World {
             client.profile.ack_delay_ms = 0;
         }
         self.until(WHAT, PROMPT_MS, are_idle);
+    }
+
+    /// The backlog of a member that never returns is reported only when its wait ends.
+    fn await_ended_groups(&mut self) {
+        let gone = self.clients.iter().filter(|client| client.is_gone());
+        let filters: Vec<String> = gone
+            .flat_map(|client| client.profile.filters.iter().map(|it| it.0.clone()))
+            .collect();
+        let has_queue = |state: &State| {
+            let is_left = |name: &str| filters.iter().any(|filter| filter == name);
+            state.groups().any(|(id, _)| is_left(&id.full()))
+        };
+        self.until("shared subscriptions to end", REST_MS_MAX, |world| {
+            let mut shards = (0..world.plan.shards).map(ShardId);
+            shards.all(|shard| world.nodes[0].read(shard, has_queue) != Some(true))
+        });
     }
 
     /// Checks that the drained cluster accepts messages, whatever limits it had reached.

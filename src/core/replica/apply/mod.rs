@@ -387,6 +387,9 @@ impl State {
                 return self.queue_copies(scope, page, digests);
             }
             Extension::ForgetCopies(digests) => self.forget_copies(digests),
+            Extension::ReviewBacklog { group, finished } => {
+                self.review_backlog(scope, group, finished)
+            }
         }
         Outcome::Done
     }

@@ -218,7 +218,7 @@ impl<'a> Exporter<'a> {
             | RecordKey::Group(_)
             | RecordKey::Declared(_)
             | RecordKey::MemberWait
-            | RecordKey::Waiting(_)
+            | RecordKey::Waiting(..)
             | RecordKey::CutOff(_)
             | RecordKey::Outbox(_) => {}
         }

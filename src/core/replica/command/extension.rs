@@ -161,6 +161,10 @@ pub enum Extension {
     },
     /// Deletes copies and claims. Queue entries keep their payloads.
     ForgetCopies(Vec<PayloadDigest>),
+    /// Follows a member that has left. It starts the shared subscription's wait for its backlog if
+    /// the queue has an entry that is not `finished`, and otherwise ends that wait. `finished`
+    /// ascends.
+    ReviewBacklog { group: GroupId, finished: Vec<u64> },
 }
 
 /// A fact that a released command has no field for. A new option is a new variant at the end.
@@ -209,6 +213,7 @@ impl Extension {
             Self::ClaimCopy(_) | Self::QueueCopies { .. } | Self::ForgetCopies(_) => {
                 since::RETAINED_REFERENCES
             }
+            Self::ReviewBacklog { .. } => since::BACKLOG_WAITS,
         }
     }
 }

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::payload_id::{PayloadDigest, PayloadId};
 use crate::mqtt::{GroupId, SubscriptionFilter};
 use crate::replica::ids::NodeId;
+use crate::replica::queues::WaitCause;
 use crate::signal::Receiver;
 
 /// A position in a shard's outbox. The start is (0, 0), and the first event of a log entry has
@@ -98,8 +99,8 @@ pub(crate) enum RecordKey {
     /// How long shared subscriptions wait for a member. This and the next exist since cluster
     /// version 8.
     MemberWait,
-    /// Until when a shared subscription waits for members whose sessions belong to this shard.
-    Waiting(GroupId),
+    /// Until when a shared subscription waits for a member.
+    Waiting(GroupId, WaitCause),
     /// The part of a shared queue that does not count towards its limits; since cluster version 8.
     Held(GroupId),
     /// See `Groups::epochs`; since cluster version 8.
@@ -158,6 +159,7 @@ const GROUP_ENTRY: u8 = 0x21;
 const DECLARED: u8 = 0x22;
 const MEMBER_WAIT: u8 = 0x23;
 const WAITING: u8 = 0x24;
+const BACKLOG_WAIT: u8 = 0x2C;
 const HELD: u8 = 0x28;
 const GROUP_EPOCH: u8 = 0x29;
 const FIRST_GROUP_SEQ: u8 = 0x2A;
@@ -278,8 +280,12 @@ impl RecordKey {
             }
             Self::MemberWait => vec![MEMBER_WAIT],
             Self::FirstGroupSeq => vec![FIRST_GROUP_SEQ],
-            Self::Waiting(GroupId { share, filter }) => {
-                joined(WAITING, &[&length(share), share.as_ref(), filter.as_ref()])
+            Self::Waiting(GroupId { share, filter }, cause) => {
+                let kind = match cause {
+                    WaitCause::Connection => WAITING,
+                    WaitCause::Backlog => BACKLOG_WAIT,
+                };
+                joined(kind, &[&length(share), share.as_ref(), filter.as_ref()])
             }
             Self::Channel(record) => record.encode(CHANNEL),
             Self::Access(AccessRecord::Import) => vec![ACCESS, ACCESS_IMPORT],
@@ -385,7 +391,8 @@ impl RecordKey {
             )),
             GROUP => Self::Group(group(rest)?),
             DECLARED => Self::Declared(group(rest)?),
-            WAITING => Self::Waiting(group(rest)?),
+            WAITING => Self::Waiting(group(rest)?, WaitCause::Connection),
+            BACKLOG_WAIT => Self::Waiting(group(rest)?, WaitCause::Backlog),
             GROUP_ENTRY => {
                 let (id, seq) = rest.split_last_chunk().ok_or(SHORT)?;
                 Self::Entry(QueueOwner::Group(group(id)?), u64::from_be_bytes(*seq))

@@ -103,7 +103,9 @@ impl State {
                 self.groups.declared.insert(id, decode(key, value)?);
             }
             RecordKey::MemberWait => self.waits.seconds = Some(decode(key, value)?),
-            RecordKey::Waiting(id) => _ = self.waits.until_ms.insert(id, decode(key, value)?),
+            RecordKey::Waiting(id, cause) => {
+                _ = self.waits.until_ms.insert((id, cause), decode(key, value)?)
+            }
             RecordKey::Group(id) => self.load_group(id, key, value)?,
             RecordKey::Entry(QueueOwner::Group(id), seq) => {
                 self.load_group_entry(&id, seq, key, value)?

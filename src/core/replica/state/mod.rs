@@ -361,10 +361,10 @@ impl State {
         self.groups.declared.contains_key(group)
     }
 
-    /// The shared subscriptions that wait for members whose sessions belong to this shard.
+    /// The shared subscriptions that wait for a member, once for each of their waits in this shard.
     #[doc(hidden)]
     pub fn waiting_groups(&self) -> impl Iterator<Item = &GroupId> {
-        self.waits.until_ms.keys()
+        self.waits.until_ms.keys().map(|(group, _)| group)
     }
 
     /// The value of the last `Extension::SetMemberWait`.

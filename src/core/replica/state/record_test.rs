@@ -1,6 +1,7 @@
 use crate::mqtt::packet::PacketId;
 use crate::mqtt::{QoS, SubscriptionFilter};
 use crate::replica::command::{Command, ConnectCommand, Target};
+use crate::replica::queues::WaitCause;
 use crate::replica::records::{PayloadId, Position, QueueOwner, RecordError, RecordKey};
 use crate::replica::testing::{
     Bench, connect, expiring, filter, group, message, on, subscription, to_session, will,
@@ -95,7 +96,8 @@ fn keys_are_read_back_as_they_were_written() {
         RecordKey::Declared(group("g", "t")),
         RecordKey::MemberWait,
         RecordKey::FirstGroupSeq,
-        RecordKey::Waiting(group("g", "t")),
+        RecordKey::Waiting(group("g", "t"), WaitCause::Connection),
+        RecordKey::Waiting(group("g", "t"), WaitCause::Backlog),
         RecordKey::Held(group("g", "t")),
         RecordKey::Claim("c".into()),
         RecordKey::RetainedCopy(crate::replica::PayloadDigest::of(b"p")),

@@ -279,7 +279,9 @@ impl State {
             }
             RecordKey::Declared(id) => self.groups.declared.get(id).map(encode),
             RecordKey::MemberWait => self.waits.seconds.as_ref().map(encode),
-            RecordKey::Waiting(id) => self.waits.until_ms.get(id).map(encode),
+            RecordKey::Waiting(id, cause) => {
+                self.waits.until_ms.get(&(id.clone(), *cause)).map(encode)
+            }
             RecordKey::Group(id) => self.groups.get(id).map(encode),
             RecordKey::Entry(owner, seq) => {
                 let queue = self.queue_of(owner)?;

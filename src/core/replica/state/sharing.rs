@@ -190,7 +190,7 @@ impl State {
                 | RecordKey::Unconfirmed(_)
                 | RecordKey::Declared(_)
                 | RecordKey::MemberWait
-                | RecordKey::Waiting(_)
+                | RecordKey::Waiting(..)
                 | RecordKey::Group(_) => continue,
             };
             match message.filter(|message| !is_small(message)).cloned() {

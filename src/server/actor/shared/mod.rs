@@ -66,6 +66,7 @@ use offered::Offered;
 use read_ahead::{AHEAD_BYTES_MAX, AHEAD_MAX};
 use recovery::Recovery;
 use removal::Removing;
+pub(crate) use removal::review_backlog;
 pub(crate) use reports::discard_by;
 pub(crate) use reports::withhold;
 pub use reports::{discard, done, refuse, refused, report};
@@ -183,6 +184,8 @@ pub struct SharedSubscription {
     /// When the group was last seen in use, no node declared it. A new leader may never have seen
     /// it in use.
     was_undeclared: bool,
+    /// The last member may have left without a wait for the backlog.
+    owes_wait: bool,
     removing: Option<Removing>,
     has_logged_removal: bool,
 }
@@ -200,6 +203,9 @@ impl SharedSubscription {
         };
         let keyed = node.affinity(&group).map(Keyed::new);
         let led_since = node.groups.led_since.lock().get(&shard).copied();
+        let is_new_leader = led_since.is_none_or(|at| at.elapsed() < NEW_LEADER);
+        let owes_wait = node.routing.connected_members(&group).is_some()
+            || (is_new_leader && !node.routing.is_kept(&group));
         let actor = Self {
             _critical: Critical("a shared subscription"),
             node: Arc::clone(node),
@@ -218,7 +224,7 @@ impl SharedSubscription {
             ahead_max: (AHEAD_MAX, AHEAD_BYTES_MAX),
             entries: Offered::default(),
             finished_unread: BTreeSet::new(),
-            recovery: Recovery::new(led_since.is_none_or(|at| at.elapsed() < NEW_LEADER)),
+            recovery: Recovery::new(is_new_leader),
             fetched: Fetched::default(),
             members: AHashMap::new(),
             members_source: None,
@@ -239,6 +245,7 @@ impl SharedSubscription {
             moving: BTreeMap::new(),
             retrying: false,
             was_undeclared: false,
+            owes_wait,
             removing: None,
             has_logged_removal: false,
         };
@@ -273,8 +280,13 @@ impl SharedSubscription {
             return self.retry_after(BUSY_RETRY, ctx);
         }
         let connected = self.node.routing.connected_members(&self.group);
-        let is_unused = connected.is_none() && !self.node.routing.is_kept(&self.group);
+        let has_members = connected.is_some();
+        let is_unused = !has_members && !self.node.routing.is_kept(&self.group);
         self.set_members(connected);
+        self.owes_wait |= has_members;
+        if self.owes_wait && !has_members && self.unsubscribed.is_empty() {
+            self.await_backlog(ctx);
+        }
         if is_unused && self.unsubscribed.is_empty() {
             self.remove_queue(ctx);
             return;

@@ -1,5 +1,5 @@
 //! Removes the queue of a group that has no members, is not declared, waits for no member and has no
-//! entry in flight.
+//! entry in flight. A queue that holds messages when its last member leaves waits first.
 
 use std::time::Duration;
 
@@ -7,11 +7,13 @@ use actix::fut::ActorFutureExt;
 use actix::{AsyncContext, Context, WrapFuture};
 use futures_util::future::join_all;
 
+use crate::actor::context::ServerContext;
 use crate::actor::mailbox::clock;
+use crate::mqtt::GroupId;
 use crate::replica::{Command, Extension, Position, ShardId, State};
 use crate::telemetry::RateLimited;
 
-use super::{RETRY, SharedSubscription};
+use super::{RETRY, SharedSubscription, in_flight};
 
 /// The next step waits while the shard's outbox holds this much. So reports go at the pace of the
 /// outbox consumers, and never pause clients.
@@ -26,12 +28,54 @@ static ABANDONED: RateLimited = RateLimited::new(Duration::from_secs(1));
 /// What a removal waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Removing {
+    /// The command that starts the wait for a backlog.
+    Review,
     Barriers,
     /// The command that drops entries.
     Step,
 }
 
+/// The command that follows a local member's UNSUBSCRIBE, if one is needed. It names the entries
+/// whose acknowledgements are still on their way to the shard, so that a group without a backlog
+/// ends before the UNSUBACK.
+pub(crate) fn review_backlog(node: &ServerContext, group: GroupId) -> Option<(ShardId, Command)> {
+    let shard = node.shard_of_group(&group);
+    let finished = in_flight::report(node, &group).finished;
+    node.read(shard, |state| state.has_backlog_to_review(&group))?
+        .then(|| (shard, Extension::ReviewBacklog { group, finished }.into()))
+}
+
 impl SharedSubscription {
+    /// Decides whether the group waits, once its last member is done with its entries. The member's
+    /// shard cannot, unless it has the queue too.
+    pub(super) fn await_backlog(&mut self, ctx: &mut Context<Self>) {
+        if self.removing.is_some() {
+            return;
+        }
+        let is_due = |state: &State| {
+            state.has_backlog_to_review(&self.group) && !state.waits_for_member(&self.group)
+        };
+        self.owes_wait = false;
+        if self.cluster.read(self.shard, is_due) != Some(true) {
+            return;
+        }
+        let review = Extension::ReviewBacklog {
+            group: self.group.clone(),
+            finished: Vec::new(),
+        };
+        self.removing = Some(Removing::Review);
+        let submitted = self.cluster.submit(self.shard, review.into());
+        ctx.spawn(submitted.into_actor(self).map(|outcome, actor, ctx| {
+            actor.removing = None;
+            if outcome.is_ok() {
+                actor.advance(ctx);
+            } else {
+                actor.owes_wait = true;
+                actor.retry_after(RETRY, ctx);
+            }
+        }));
+    }
+
     /// Does the next step of removing the queue. The routing table may lag for another shard that
     /// has a member, so this first catches up with all shards. A queue from a backup may have to
     /// wait for its members.
@@ -62,6 +106,9 @@ impl SharedSubscription {
                 .into_actor(self)
                 .map(move |reached, actor, ctx| {
                     actor.removing = None;
+                    if actor.owes_wait {
+                        return actor.advance(ctx);
+                    }
                     // Otherwise the timer checks again.
                     if !actor.node.routing.group_exists(&actor.group)
                         && !actor.dispatcher.has_members()

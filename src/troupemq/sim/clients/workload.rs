@@ -445,20 +445,24 @@ fn ending_queues() -> Vec<Profile> {
     let leaving = [
         away(ending("starts-clean", "t/#", 7_200), 1_000..=3_000),
         away(ending("expires", "t/#", 3), 3_500..=5_000),
-        away(
-            Profile {
-                ack_delay_ms: 1_000,
-                ..ending("quits", "$share/ends/t/#", 0)
-            },
-            100..=500,
-        ),
+        Profile {
+            role: Role::Guest,
+            period_ms: 500..=1_500,
+            ack_delay_ms: 1_000,
+            ..ending("quits", "$share/ends/t/#", 0)
+        },
     ];
+    let returning = Profile {
+        ack_delay_ms: 150,
+        ..ending("returns", "$share/returns/t/#", 0)
+    };
     leaving
         .into_iter()
         .chain((0..3).map(|number| Profile {
             ack_delay_ms: 150,
             ..worker(number)
         }))
+        .chain([away(returning, 100..=500)])
         .collect()
 }
 

@@ -112,7 +112,8 @@ impl Accounts {
         }
     }
 
-    /// A shared subscription outlives a connection that ends without DISCONNECT.
+    /// A shared subscription outlives a connection that ends without DISCONNECT, if its member
+    /// returns. After a DISCONNECT it may be empty, and then ends.
     pub(super) fn ended(&mut self, client: usize, profile: &Profile, how: Ending, now_ms: u64) {
         let Some((account, queue)) = self.accounts.get_mut(&client).zip(profile.ending_queue)
         else {
@@ -121,7 +122,8 @@ impl Accounts {
         // The window, and the acknowledgements that a node may hold back.
         account.unconfirmed += 2 * u64::from(profile.receive_maximum.unwrap_or(0));
         account.has_left |= how == Ending::Disconnect;
-        if how == Ending::Disconnect && queue.session_expiry_s == 0 {
+        if (how == Ending::Disconnect || profile.role == Role::Guest) && queue.session_expiry_s == 0
+        {
             account.end_periods(now_ms);
         }
     }
@@ -229,7 +231,9 @@ impl Accounts {
                     "m{message} ended with {queue}, but is not on $dropped"
                 ));
             }
-            if profile.role == Role::Steady && !account.has_left && reported > 0 {
+            let has_lost_backlog = profile.role != Role::Guest && !missing.is_empty();
+            let never_left = profile.role == Role::Steady && !account.has_left;
+            if has_lost_backlog || (never_left && reported > 0) {
                 return Err(format!(
                     "{queue} did not wait for its member, and lost {reported} messages"
                 ));
@@ -248,10 +252,10 @@ mod tests {
     use crate::sim::clients::workload;
 
     #[test]
-    fn a_disconnect_ends_a_shared_queue_that_outlived_an_earlier_connection() {
+    fn a_disconnect_can_end_a_shared_queue_that_outlived_an_earlier_connection() {
         let mut rng = SeedableRng::seed_from_u64(1);
         let profiles = workload::profiles(&Scenario::EndingQueues.plan(&mut rng), 3, &mut rng);
-        let client = profiles.iter().position(|it| it.id == "quits").unwrap();
+        let client = profiles.iter().position(|it| it.id == "returns").unwrap();
         let mut accounts = Accounts::new(&profiles);
         for (now_ms, how) in [(10, Ending::ByNode), (30, Ending::Disconnect)] {
             accounts.subscribed(client, &profiles[client], now_ms);

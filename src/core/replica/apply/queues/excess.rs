@@ -122,7 +122,7 @@ impl State {
         }
         let is_interrupted = |owner: &&QueueOwner| match owner {
             QueueOwner::Session(client) => self.sessions.interrupted.contains(client),
-            QueueOwner::Group(group) => self.waits.until_ms.contains_key(group),
+            QueueOwner::Group(group) => self.waits.has_any(group),
         };
         let owners = self.excesses.owners().filter(is_interrupted);
         for owner in owners.cloned().collect::<Vec<_>>() {

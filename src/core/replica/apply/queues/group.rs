@@ -5,16 +5,14 @@ use std::sync::Arc;
 
 use bytestring::ByteString;
 
-use crate::fault_injection::{QueueFault, is_queue_fault};
 use crate::mqtt::{GroupId, Message, QoS, SubscriptionIds};
 use crate::replica::apply::scope::Scope;
 use crate::replica::command::{Assignment, DeclareCommand};
-use crate::replica::event::{Event, QueueEvent};
+use crate::replica::event::Event;
 use crate::replica::ids::ConnectionRef;
 use crate::replica::outbox::OutboxEvent;
 use crate::replica::queues::{Bounds, Held, Pushed, QueueEntry, QueueHead, QueueStep};
 use crate::replica::records::QueueOwner;
-use crate::replica::sessions::{SubscriptionRecord, is_internal};
 use crate::replica::since;
 use crate::replica::state::State;
 use crate::signal::Receiver;
@@ -231,8 +229,8 @@ impl State {
     }
 
     /// Appends a message that a member was never sent. A queue that has been removed is created
-    /// again, so that its end reports this message too. Before cluster version 8, the message is
-    /// only counted.
+    /// again, so that it waits for a member or reports this message. Before cluster version 8, the
+    /// message is only counted.
     pub(super) fn take_back(&mut self, scope: &mut Scope, id: &GroupId, message: &Arc<Message>) {
         if self.waits.seconds.is_some() && !message.is_expired(scope.now_ms) {
             self.ensure_group(scope, id, &QueueHead::new(u32::MAX, false));
@@ -268,6 +266,7 @@ impl State {
             }
             self.groups.index_limit(id, limit);
         }
+        self.review_backlog(scope, id, &[]);
     }
 
     pub(in crate::replica::apply) fn declare(
@@ -282,47 +281,5 @@ impl State {
         let emit = |group, declared| scope.emit(Event::GroupDeclared { group, declared });
         self.groups
             .declare(declare.node, &declare.groups, &mut self.dirty, emit);
-    }
-
-    /// Makes the shared subscriptions of a client wait for it, except those that queue nothing for
-    /// it.
-    pub(in crate::replica::apply) fn await_member(&mut self, scope: &Scope, client: &str) {
-        let Some(session) = self.sessions.get(client).filter(|_| !is_internal(client)) else {
-            return;
-        };
-        for SubscriptionRecord {
-            filter, options, ..
-        } in session.shared_subscriptions()
-        {
-            let Some(share) = filter
-                .share
-                .as_ref()
-                .filter(|_| options.qos != QoS::AtMostOnce)
-            else {
-                continue;
-            };
-            let group = GroupId {
-                share: share.clone(),
-                filter: filter.filter.clone(),
-            };
-            if !is_queue_fault(QueueFault::MemberNotAwaited)
-                && self
-                    .waits
-                    .start(&group, scope.now_ms, &mut self.due, &mut self.dirty)
-            {
-                self.queue_events.push(QueueEvent::Waiting {
-                    group,
-                    is_waiting: true,
-                });
-            }
-        }
-    }
-
-    pub(in crate::replica::apply) fn end_wait(&mut self, group: GroupId) {
-        self.waits.end(&group, &mut self.dirty);
-        self.queue_events.push(QueueEvent::Waiting {
-            group,
-            is_waiting: false,
-        });
     }
 }

@@ -6,6 +6,7 @@ mod excess;
 mod group;
 mod refusal;
 mod removal;
+mod waits;
 
 #[cfg(test)]
 mod assigned_test;

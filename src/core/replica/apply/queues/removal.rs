@@ -8,7 +8,7 @@ use crate::mqtt::{GroupId, QoS};
 use crate::replica::apply::scope::Scope;
 use crate::replica::event::QueueEvent;
 use crate::replica::outbox::OutboxEvent;
-use crate::replica::queues::{Queue, QueueStep, Slot};
+use crate::replica::queues::{Queue, QueueStep, Slot, WaitCause};
 use crate::replica::records::QueueOwner;
 use crate::replica::sessions::{is_internal, reported};
 use crate::replica::state::{State, queue_mut};
@@ -251,6 +251,10 @@ impl State {
         id: &GroupId,
         next_seq: u64,
     ) {
+        // A member can have come and gone since the command was submitted.
+        if self.waits.has(id, WaitCause::Backlog) {
+            return;
+        }
         let Some(group) = self.groups.remove(id, next_seq, &mut self.dirty) else {
             return;
         };
@@ -276,7 +280,8 @@ impl State {
         next_seq: u64,
         annotation: &Annotation,
     ) {
-        let Some(group) = self.groups.removable(id, next_seq) else {
+        let removable = self.groups.removable(id, next_seq);
+        let Some(group) = removable.filter(|_| !self.waits.has(id, WaitCause::Backlog)) else {
             return;
         };
         let seqs = one_step(group.queue.entries.iter());

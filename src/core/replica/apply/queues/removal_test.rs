@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use crate::mqtt::{GroupId, Message, QoS, ReasonCode, SubscriptionFilter};
 use crate::replica::command::{QueueStep, SubscriptionRecord, TakeOver};
+use crate::replica::queues::WaitCause;
 use crate::replica::records::{RecordKey, encode};
 use crate::replica::testing::{
     Bench, Disk, connect, disconnect, group, message, on, outbox_of, subscription, to_session,
@@ -553,7 +554,7 @@ fn extensions_need_version_8_and_keep_their_encoding() {
     assert_eq!(
         [
             RecordKey::MemberWait.encode(),
-            RecordKey::Waiting(group("g", "t")).encode()
+            RecordKey::Waiting(group("g", "t"), WaitCause::Connection).encode()
         ]
         .concat(),
         b"\x23\x24\0\0\0\x01gt"

@@ -265,6 +265,9 @@ impl State {
             &session.queue,
             reason,
         );
+        for subscription in session.shared_subscriptions() {
+            self.member_left(scope, &subscription.filter);
+        }
         self.retained.forget_session(client, &mut self.dirty);
         self.update_channels().forget_store_positions(client);
         let expired_at_ms = session.expires_at_ms.filter(|at_ms| *at_ms <= scope.now_ms);

@@ -62,6 +62,13 @@ impl State {
         filters
             .iter()
             .for_each(|filter| self.update_channels().forget_store_position(client, filter));
+        for (filter, _) in filters
+            .iter()
+            .zip(&existed)
+            .filter(|(_, existed)| **existed)
+        {
+            self.member_left(scope, filter);
+        }
         Outcome::Unsubscribed(existed)
     }
 

@@ -14,15 +14,20 @@ use crate::session::AckOutcome;
 use crate::signal::{DropReason, Receiver};
 
 impl Client {
-    /// Reports delivery progress since the last call to the shard, the dispatchers and the queue
-    /// actor, in one batch each.
-    pub(in crate::actor::client) fn report_deliveries(&mut self, ctx: &mut Context<Self>) {
+    /// Reports the finished entries of shared subscriptions to their dispatchers.
+    pub(in crate::actor::client) fn report_shared(&mut self) {
         if let Some(extras) = self.extras.existing() {
             extras
                 .outbound
                 .shared
                 .report(|group, seqs| shared::report(self.local.node(), group, seqs));
         }
+    }
+
+    /// Reports delivery progress since the last call to the shard, the dispatchers and the queue
+    /// actor, in one batch each.
+    pub(in crate::actor::client) fn report_deliveries(&mut self, ctx: &mut Context<Self>) {
+        self.report_shared();
         self.report_to_patterns();
         self.submit_steps(ctx);
         if !(self.submit_withheld() && self.submit_refused()) {

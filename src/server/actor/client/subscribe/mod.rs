@@ -7,11 +7,13 @@ pub mod retained;
 
 use actix::Context;
 use bytestring::ByteString;
+use futures_util::future::{join, join_all};
 
 use crate::actor::findings::Kind;
 use crate::actor::memory::state::disk_budget::StoredCharge;
+use crate::actor::shared;
 use crate::cluster::SubmitError;
-use crate::mqtt::{ReasonCode, SubscriptionFilter};
+use crate::mqtt::{GroupId, ReasonCode, SubscriptionFilter};
 use crate::replica::command::SubscriptionRecord;
 use crate::replica::event::Outcome;
 use crate::replica::large_payload::INLINE_BYTES_MAX;
@@ -160,6 +162,19 @@ impl Client {
         }
     }
 
+    /// Makes those of the groups wait that hold messages. If that fails, their dispatchers do it.
+    fn review_backlogs(&mut self, groups: Vec<GroupId>) -> impl Future + use<> {
+        self.report_shared();
+        let node = self.local.node();
+        let reviews = groups
+            .into_iter()
+            .filter_map(|group| shared::review_backlog(node, group));
+        let submitted: Vec<_> = reviews
+            .map(|(shard, review)| node.submit_everywhere(shard, review))
+            .collect();
+        join_all(submitted)
+    }
+
     pub(super) fn unsubscribe(&mut self, ticket: Ticket, filters: Vec<SubscriptionFilter>) {
         let Some(identity) = &self.identity else {
             return;
@@ -171,12 +186,23 @@ impl Client {
             .filter(|it| self.is_presence(it))
             .map(|it| it.filter.clone())
             .collect();
+        let groups: Vec<GroupId> = filters
+            .iter()
+            .filter_map(|it| {
+                Some(GroupId {
+                    share: it.share.clone()?,
+                    filter: it.filter.clone(),
+                })
+            })
+            .collect();
         let command = Command::Unsubscribe {
             client: identity.client().clone(),
             connection: self.connection,
             filters,
         };
-        let submitted = self.local.node().submit_everywhere(identity.shard, command);
+        let unsubscribed = self.local.node().submit_everywhere(identity.shard, command);
+        let reviewed = self.review_backlogs(groups);
+        let submitted = async move { join(unsubscribed, reviewed).await.0 };
         self.defer(submitted, move |outcome, client, ctx| {
             client.inbound.remove_storing(bytes);
             match outcome {

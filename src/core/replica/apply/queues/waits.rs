@@ -1,0 +1,108 @@
+//! Starts and ends the waits of shared subscriptions. See `replica::queues::waits`.
+
+use crate::fault_injection::{QueueFault, is_queue_fault};
+use crate::mqtt::{GroupId, QoS, SubscriptionFilter};
+use crate::replica::apply::scope::Scope;
+use crate::replica::event::QueueEvent;
+use crate::replica::queues::WaitCause;
+use crate::replica::sessions::is_internal;
+use crate::replica::since;
+use crate::replica::state::State;
+
+fn group_of(filter: &SubscriptionFilter) -> Option<GroupId> {
+    Some(GroupId {
+        share: filter.share.clone()?,
+        filter: filter.filter.clone(),
+    })
+}
+
+impl State {
+    /// Makes the shared subscriptions of a client wait for it, except those that queue nothing for
+    /// it.
+    pub(in crate::replica::apply) fn await_member(&mut self, scope: &Scope, client: &str) {
+        let Some(session) = self.sessions.get(client).filter(|_| !is_internal(client)) else {
+            return;
+        };
+        let groups: Vec<GroupId> = session
+            .shared_subscriptions()
+            .filter(|it| it.options.qos != QoS::AtMostOnce)
+            .filter_map(|it| group_of(&it.filter))
+            .collect();
+        for group in &groups {
+            self.start_wait(scope, group, WaitCause::Connection);
+        }
+    }
+
+    /// Follows the removal of a subscription. If its queue is in another shard, the dispatcher
+    /// submits `Extension::ReviewBacklog` instead.
+    pub(in crate::replica::apply) fn member_left(
+        &mut self,
+        scope: &Scope,
+        filter: &SubscriptionFilter,
+    ) {
+        if let Some(group) = group_of(filter) {
+            self.review_backlog(scope, &group, &[]);
+        }
+    }
+
+    /// See `Extension::ReviewBacklog`.
+    pub(in crate::replica::apply) fn review_backlog(
+        &mut self,
+        scope: &Scope,
+        group: &GroupId,
+        finished: &[u64],
+    ) {
+        if !self.rules.has(since::BACKLOG_WAITS) {
+            return;
+        }
+        let has_backlog = self.groups.get(group).is_some_and(|stored| {
+            let mut slots = stored.queue.entries.iter();
+            slots.any(|slot| finished.binary_search(&slot.seq()).is_err())
+        });
+        if has_backlog {
+            self.start_wait(scope, group, WaitCause::Backlog);
+        } else {
+            self.end_wait(group, WaitCause::Backlog);
+        }
+    }
+
+    /// Whether `Extension::ReviewBacklog` may be submitted, and could change anything.
+    pub fn has_backlog_to_review(&self, group: &GroupId) -> bool {
+        let has_entries = self
+            .groups
+            .get(group)
+            .is_some_and(|stored| !stored.queue.entries.is_empty());
+        let may_start = has_entries && self.waits.seconds > Some(0);
+        self.rules.has(since::BACKLOG_WAITS)
+            && (may_start || self.waits.has(group, WaitCause::Backlog))
+    }
+
+    fn start_wait(&mut self, scope: &Scope, group: &GroupId, cause: WaitCause) {
+        if !is_queue_fault(QueueFault::MemberNotAwaited)
+            && self
+                .waits
+                .start((group, cause), scope.now_ms, &mut self.due, &mut self.dirty)
+        {
+            self.queue_events.push(QueueEvent::Waiting {
+                group: group.clone(),
+                is_waiting: true,
+            });
+        }
+    }
+
+    pub(in crate::replica::apply) fn end_wait(&mut self, group: &GroupId, cause: WaitCause) {
+        if self
+            .waits
+            .end((group, cause), &mut self.due, &mut self.dirty)
+        {
+            self.queue_events.push(QueueEvent::Waiting {
+                group: group.clone(),
+                is_waiting: false,
+            });
+        }
+    }
+}
+
+#[cfg(test)]
+#[path = "waits_test.rs"]
+mod tests;
