@@ -3,7 +3,7 @@
 use troupemq_mqtt::QoS::{AtLeastOnce, ExactlyOnce};
 
 use crate::harness::client::Options;
-use crate::harness::config::Config;
+use crate::harness::config::{Config, NO_MEMBER_WAIT};
 use crate::harness::jobs::{backlog, refuse};
 use crate::harness::kit::{publisher, subscriber};
 use crate::harness::node::Node;
@@ -17,6 +17,7 @@ async fn the_backlog_includes_the_messages_in_flight_and_an_ending_group_is_advi
     let _permit = acquire(Weight::Node);
     let node = Node::ready(Config {
         declared: vec![("declared", "jobs")],
+        mqtt: NO_MEMBER_WAIT.to_owned(),
         ..Config::default()
     });
     let expect = |messages: u64| {

@@ -4,8 +4,7 @@ use std::collections::BTreeSet;
 
 use bytestring::ByteString;
 
-use super::queues::WaitCause;
-use super::records::{ChannelId, QueueOwner};
+use super::records::{ChannelId, QueueOwner, WaitCause};
 use crate::mqtt::GroupId;
 
 /// An item with a deadline.

@@ -34,4 +34,4 @@ pub(super) use queue::{ALL_ENTRIES, Pushed, RETAINED_ORIGIN_MAX};
 pub(super) use read::{AHEAD_ENTRY_BYTES_MAX, fetch_unwritten};
 pub(super) use shard::{Loss, NewEntries, Queues};
 pub(super) use slot::SEQ_MAX;
-pub(super) use waits::{WaitCause, Waits};
+pub(super) use waits::Waits;

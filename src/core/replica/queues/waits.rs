@@ -10,16 +10,7 @@ use std::collections::BTreeMap;
 use crate::mqtt::GroupId;
 use crate::replica::due::{DueKey, DueTimes};
 use crate::replica::footprint::group_bytes;
-use crate::replica::records::{DirtyRecords, Record, RecordKey, encode};
-
-/// Why a shared subscription waits.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) enum WaitCause {
-    /// The connection of a member whose session belongs to this shard has ended.
-    Connection,
-    /// Its queue held messages when a member left; since cluster version 12.
-    Backlog,
-}
+use crate::replica::records::{DirtyRecords, Record, RecordKey, WaitCause, encode};
 
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct Waits {

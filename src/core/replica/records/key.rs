@@ -12,7 +12,6 @@ use serde::{Deserialize, Serialize};
 use super::payload_id::{PayloadDigest, PayloadId};
 use crate::mqtt::{GroupId, SubscriptionFilter};
 use crate::replica::ids::NodeId;
-use crate::replica::queues::WaitCause;
 use crate::signal::Receiver;
 
 /// A position in a shard's outbox. The start is (0, 0), and the first event of a log entry has
@@ -120,6 +119,15 @@ pub(crate) enum RecordKey {
     ChecksAllWills,
     Channel(ChannelRecord),
     Access(AccessRecord),
+}
+
+/// Why a shared subscription waits.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) enum WaitCause {
+    /// The connection of a member whose session belongs to this shard has ended.
+    Connection,
+    /// Its queue held messages when a member left; since cluster version 12.
+    Backlog,
 }
 
 /// The records of the clients that were cut off with their node.

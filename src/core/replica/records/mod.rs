@@ -20,7 +20,9 @@ pub(super) use codec::{
     decode_versioned, decode_with_reference, encode, encode_part, encode_referring, split_prefix,
 };
 pub(super) use dirty::DirtyRecords;
-pub(super) use key::{AccessRecord, ChannelRecord, ConsumerRecord, CutOffRecord, RecordKey};
+pub(super) use key::{
+    AccessRecord, ChannelRecord, ConsumerRecord, CutOffRecord, RecordKey, WaitCause,
+};
 pub(super) use new::SUMMARY;
 pub(super) use payload_id::{MESSAGE, NUMBERED, PayloadId};
 pub(super) use stored::missing;

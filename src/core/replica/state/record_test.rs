@@ -1,7 +1,7 @@
 use crate::mqtt::packet::PacketId;
 use crate::mqtt::{QoS, SubscriptionFilter};
 use crate::replica::command::{Command, ConnectCommand, Target};
-use crate::replica::queues::WaitCause;
+use crate::replica::records::WaitCause;
 use crate::replica::records::{PayloadId, Position, QueueOwner, RecordError, RecordKey};
 use crate::replica::testing::{
     Bench, connect, expiring, filter, group, message, on, subscription, to_session, will,

@@ -41,8 +41,12 @@ pub(super) enum Removing {
 pub(crate) fn review_backlog(node: &ServerContext, group: GroupId) -> Option<(ShardId, Command)> {
     let shard = node.shard_of_group(&group);
     let finished = in_flight::report(node, &group).finished;
-    node.read(shard, |state| state.has_backlog_to_review(&group))?
-        .then(|| (shard, Extension::ReviewBacklog { group, finished }.into()))
+    // The local replica may lack the newest entries, so an empty queue proves nothing.
+    let may_have_entries = |state: &State| state.group(&group).is_some() || !finished.is_empty();
+    node.read(shard, |state| {
+        state.keeps_backlogs() && may_have_entries(state)
+    })?
+    .then(|| (shard, Extension::ReviewBacklog { group, finished }.into()))
 }
 
 impl SharedSubscription {

@@ -265,7 +265,7 @@ pub fn profiles(plan: &Plan, nodes: usize, rng: &mut StdRng) -> Vec<Profile> {
         });
     }
     if plan.has(Feature::EndingQueues) {
-        all.extend(ending_queues());
+        all.extend(ending_queues(plan));
     }
     if plan.has(Feature::Visitors) {
         all.extend(visitors());
@@ -423,7 +423,7 @@ pub fn presence_clients() -> Vec<Profile> {
 
 /// Clients that lose their queues in each way, and workers that are each the only member of their
 /// group.
-fn ending_queues() -> Vec<Profile> {
+fn ending_queues(plan: &Plan) -> Vec<Profile> {
     let ending = |id: &str, filter: &str, session_expiry_s| Profile {
         ending_queue: Some(EndingQueue { session_expiry_s }),
         receive_maximum: Some(1),
@@ -462,7 +462,8 @@ fn ending_queues() -> Vec<Profile> {
             ack_delay_ms: 150,
             ..worker(number)
         }))
-        .chain([away(returning, 100..=500)])
+        // The previous release keeps no backlog after a DISCONNECT.
+        .chain((!plan.is_upgrade).then(|| away(returning, 100..=500)))
         .collect()
 }
 

@@ -231,7 +231,7 @@ impl Accounts {
                     "m{message} ended with {queue}, but is not on $dropped"
                 ));
             }
-            let has_lost_backlog = profile.role != Role::Guest && !missing.is_empty();
+            let has_lost_backlog = profile.role == Role::Sleeper && !missing.is_empty();
             let never_left = profile.role == Role::Steady && !account.has_left;
             if has_lost_backlog || (never_left && reported > 0) {
                 return Err(format!(

@@ -5,8 +5,7 @@ use std::sync::Arc;
 
 use crate::mqtt::{GroupId, Message, QoS, ReasonCode, SubscriptionFilter};
 use crate::replica::command::{QueueStep, SubscriptionRecord, TakeOver};
-use crate::replica::queues::WaitCause;
-use crate::replica::records::{RecordKey, encode};
+use crate::replica::records::{RecordKey, WaitCause, encode};
 use crate::replica::testing::{
     Bench, Disk, connect, disconnect, group, message, on, outbox_of, subscription, to_session,
 };

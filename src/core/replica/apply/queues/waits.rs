@@ -4,7 +4,7 @@ use crate::fault_injection::{QueueFault, is_queue_fault};
 use crate::mqtt::{GroupId, QoS, SubscriptionFilter};
 use crate::replica::apply::scope::Scope;
 use crate::replica::event::QueueEvent;
-use crate::replica::queues::WaitCause;
+use crate::replica::records::WaitCause;
 use crate::replica::sessions::is_internal;
 use crate::replica::since;
 use crate::replica::state::State;
@@ -66,15 +66,16 @@ impl State {
         }
     }
 
-    /// Whether `Extension::ReviewBacklog` may be submitted, and could change anything.
+    /// Whether `Extension::ReviewBacklog` may be submitted, and can start a wait.
+    pub fn keeps_backlogs(&self) -> bool {
+        self.rules.has(since::BACKLOG_WAITS) && self.waits.seconds > Some(0)
+    }
+
+    /// Whether that command would change anything now.
     pub fn has_backlog_to_review(&self, group: &GroupId) -> bool {
-        let has_entries = self
-            .groups
-            .get(group)
-            .is_some_and(|stored| !stored.queue.entries.is_empty());
-        let may_start = has_entries && self.waits.seconds > Some(0);
-        self.rules.has(since::BACKLOG_WAITS)
-            && (may_start || self.waits.has(group, WaitCause::Backlog))
+        let stored = self.groups.get(group);
+        (self.keeps_backlogs() && stored.is_some_and(|it| !it.queue.entries.is_empty()))
+            || self.waits.has(group, WaitCause::Backlog)
     }
 
     fn start_wait(&mut self, scope: &Scope, group: &GroupId, cause: WaitCause) {

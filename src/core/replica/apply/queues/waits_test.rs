@@ -120,8 +120,9 @@ fn finished_entries_are_no_backlog() {
 fn the_end_of_a_backlog_leaves_the_wait_for_a_lost_connection() {
     let mut bench = with_jobs(12, QoS::AtLeastOnce, 1);
     bench.run(ended(Initiator::Unspecified, None));
-    bench.run(review(seqs(&bench)).into());
     assert_eq!(changes(&mut bench), [true]);
+    bench.run(review(seqs(&bench)).into());
+    assert!(changes(&mut bench).is_empty());
     bench.pass(60_000);
     assert_eq!(changes(&mut bench), [false]);
 }

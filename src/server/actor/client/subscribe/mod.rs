@@ -5,6 +5,8 @@
 mod limit;
 pub mod retained;
 
+use std::collections::BTreeSet;
+
 use actix::Context;
 use bytestring::ByteString;
 use futures_util::future::{join, join_all};
@@ -162,17 +164,24 @@ impl Client {
         }
     }
 
-    /// Makes those of the groups wait that hold messages. If that fails, their dispatchers do it.
+    /// Makes those of the groups wait that hold messages, and resolves when all nodes know. If that
+    /// fails, their dispatchers do it.
     fn review_backlogs(&mut self, groups: Vec<GroupId>) -> impl Future + use<> {
         self.report_shared();
         let node = self.local.node();
-        let reviews = groups
+        let mut shards = BTreeSet::new();
+        for group in groups {
+            if let Some((shard, review)) = shared::review_backlog(node, group)
+                && node.submit_nowait(shard, review).is_ok()
+            {
+                shards.insert(shard);
+            }
+        }
+        let barriers: Vec<_> = shards
             .into_iter()
-            .filter_map(|group| shared::review_backlog(node, group));
-        let submitted: Vec<_> = reviews
-            .map(|(shard, review)| node.submit_everywhere(shard, review))
+            .filter_map(|shard| Some(node.cluster()?.barrier(shard)))
             .collect();
-        join_all(submitted)
+        join_all(barriers)
     }
 
     pub(super) fn unsubscribe(&mut self, ticket: Ticket, filters: Vec<SubscriptionFilter>) {
