@@ -39,6 +39,16 @@ pub fn marker(written: &str) -> SubscriptionFilter {
 struct Spellings {
     all: Vec<Subscribed>,
     has_markers: bool,
+    /// The Subscription Identifier in the record of the canonical filter.
+    routed_as: Option<u32>,
+}
+
+impl Spellings {
+    /// Whether routing has made a copy with these identifiers for the canonical filter.
+    fn is_routed_as(&self, identifiers: &[u32]) -> bool {
+        self.routed_as
+            .map_or(identifiers.is_empty(), |it| identifiers.contains(&it))
+    }
 }
 
 /// The subscriptions of one connection.
@@ -84,6 +94,11 @@ impl Subscriptions {
             {
                 table.add(subscribed);
             }
+            let filter = &record.filter.filter;
+            let spellings = table.exact.get_mut(filter);
+            if let Some(spellings) = spellings.or(table.wildcard.get_mut(filter)) {
+                spellings.routed_as = record.identifier;
+            }
         }
         table
     }
@@ -122,6 +137,22 @@ impl Subscriptions {
             .flat_map(|spellings| &spellings.all)
     }
 
+    /// Like `matching`, for one of the copies of an event that routing makes for each identifier.
+    /// A copy whose identifiers have been replaced since is for all, so that no event is lost.
+    pub fn matching_copy<'a>(
+        &'a self,
+        topic: &'a str,
+        identifiers: &'a [u32],
+    ) -> impl Iterator<Item = &'a Subscribed> {
+        let wildcard = matching_filters(&self.wildcard, topic).map(|(_, spellings)| spellings);
+        let mut routed = self.exact.get(topic).into_iter().chain(wildcard);
+        let is_known = routed.any(|spellings| spellings.is_routed_as(identifiers));
+        self.matching(topic).filter(move |one| {
+            let spellings = self.spellings(&one.canonical);
+            !is_known || spellings.is_some_and(|it| it.is_routed_as(identifiers))
+        })
+    }
+
     /// Adds or replaces a subscription, and returns the records that the session must store.
     pub fn insert(&mut self, subscribed: Subscribed) -> Vec<Stored> {
         let written = subscribed.written.clone();
@@ -154,10 +185,11 @@ impl Subscriptions {
                 retain_as_published: false,
                 retain_handling: RetainHandling::DoNotSend,
             };
+            spellings.routed_as = spellings.all.first().and_then(|one| one.identifier);
             records.push(Stored {
                 filter,
                 options,
-                identifier: spellings.all.first().and_then(|one| one.identifier),
+                identifier: spellings.routed_as,
             });
         }
         records

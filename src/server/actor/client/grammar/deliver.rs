@@ -82,7 +82,7 @@ impl Client {
         let message = without_grpc_fields(&delivery.message);
         let matching = state
             .subscriptions
-            .matching(&message.topic)
+            .matching_copy(&message.topic, &delivery.subscription_ids)
             .filter(|one| !(is_own && one.options.no_local));
         let mut copies: SmallVec<[Delivery; 2]> = matching
             .map(|one| {
