@@ -2,14 +2,14 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use crate::telemetry::{Metrics, SubmitFailure};
+use crate::telemetry::{Metrics, SubmitFailure, bind_advice};
 
 /// Why the cluster cannot start.
 #[derive(Debug, thiserror::Error)]
 pub enum ClusterError {
     #[error("cluster is stopped")]
     Stopped,
-    #[error("cannot listen for peers on {address}: {source}")]
+    #[error("cannot listen for peers on {address}: {source}{}", bind_advice(.source))]
     Bind {
         address: std::net::SocketAddr,
         #[source]

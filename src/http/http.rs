@@ -45,9 +45,8 @@ pub enum Surface {
 #[derive(Debug, thiserror::Error)]
 pub enum HttpError {
     #[error(
-        "cannot listen for HTTP on address {} port {}, configured in <{element}>: {source}; use another port, \
-         or stop the program that uses this one",
-        address.ip(), address.port()
+        "cannot listen for HTTP on address {} port {}, configured in <{element}>: {source}{}",
+        address.ip(), address.port(), troupemq_telemetry::bind_advice(.source)
     )]
     Bind {
         /// The `config.xml` element that configures the listener.

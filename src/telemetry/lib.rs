@@ -17,6 +17,7 @@ use troupemq_mqtt as mqtt;
 
 pub mod addon_counter;
 mod backlog_metrics;
+mod bind_advice;
 mod compat;
 #[doc(hidden)]
 pub mod cpu_throttling;
@@ -52,6 +53,7 @@ pub mod utc;
 mod version_metrics;
 
 pub use addon_counter::AddonCounter;
+pub use bind_advice::bind_advice;
 pub use event_log::{EventLog, EventLogFiles};
 pub use histogram::Histogram;
 pub use logging::LoggingError;

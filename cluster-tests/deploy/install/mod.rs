@@ -138,6 +138,36 @@ fn the_archive_has_a_stripped_binary_and_the_files_to_install_it() {
     );
 }
 
+/// A start fails with the same status for a late address as for an invalid file.
+#[test]
+fn the_unit_restarts_a_node_whose_address_comes_late() {
+    let folder = tempfile::tempdir().unwrap();
+    let config = folder.path().join("config.xml");
+    let listener =
+        "<tcp-listener><port>1883</port><bind-address>192.0.2.11</bind-address></tcp-listener>";
+    let anonymous =
+        "<security><allow-anonymous><enabled>true</enabled></allow-anonymous></security>";
+    fs::write(
+        &config,
+        format!("<hivemq><listeners>{listener}</listeners>{anonymous}</hivemq>"),
+    )
+    .unwrap();
+    let mut start = Command::new(program());
+    start.args(["start", "--config"]).arg(&config);
+    let failed = run(start.arg("--data").arg(folder.path().join("data")), WITHIN);
+    assert!(
+        failed.code.is_some_and(|code| code != 0)
+            && failed.stderr.contains("does not have that address")
+            && !failed.stderr.contains("another program"),
+        "{failed:?}"
+    );
+    let unit = include_str!("../../../config/dist/troupemq.service");
+    assert!(
+        unit.contains("\nRestart=on-failure\n") && unit.contains("\nStartLimitIntervalSec=0\n")
+    );
+    assert!(!unit.contains("ExitStatus="));
+}
+
 #[track_caller]
 fn output(command: &mut Command) -> String {
     let finished = run(command, WITHIN);

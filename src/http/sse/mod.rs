@@ -75,7 +75,8 @@ pub fn start(
     });
     let (address, socket) = bound.map_err(|error| {
         StartError(format!(
-            "<sse> cannot listen on {wanted}: {error}; is another program using the port?"
+            "<sse> cannot listen on {wanted}: {error}{}",
+            troupemq_telemetry::bind_advice(&error)
         ))
     })?;
     let tls = settings

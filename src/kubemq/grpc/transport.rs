@@ -68,10 +68,10 @@ pub(crate) fn start(
     let _entered = runtime.enter();
     let (listener, address) = bind(settings.address).map_err(|error| {
         StartError(format!(
-            "cannot listen for gRPC on address {} port {}, configured in <kubemq/grpc>: {error}; use another port, or stop the \
-             program that uses this one",
+            "cannot listen for gRPC on address {} port {}, configured in <kubemq/grpc>: {error}{}",
             settings.address.ip(),
-            settings.address.port()
+            settings.address.port(),
+            troupemq_telemetry::bind_advice(&error)
         ))
     })?;
     let tls = settings

@@ -59,7 +59,8 @@ static HANDSHAKE: RateLimited = RateLimited::new(Duration::from_secs(5));
 #[derive(Debug, thiserror::Error)]
 pub enum ListenerError {
     #[error(
-        "listener {name} cannot listen on {address}: {source}; is another program using the port?"
+        "listener {name} cannot listen on {address}: {source}{}",
+        crate::telemetry::bind_advice(.source)
     )]
     Bind {
         name: String,
