@@ -5,6 +5,7 @@ mod cluster_restart;
 pub mod disk;
 mod durability;
 mod memory;
+mod newer_data;
 mod power;
 pub mod queues;
 mod restart;

@@ -32,6 +32,7 @@ use crate::protocol::ids::{META_GROUP, group_name, node_id};
 use crate::protocol::peer_message::PeerMessage;
 use crate::protocol::version::VERSION_MIN;
 use crate::raft::PeerNode;
+use crate::raft::padding::pad_through;
 use crate::raft::rpc::{Request, Response};
 use crate::raft::state_machine::{AppliedMarker, Machine};
 use crate::replica::{Incarnation, NodeId, ShardId, since};
@@ -144,6 +145,7 @@ impl ClusterState {
             &visibility,
         )
         .await?;
+        pad_logs(&storage, &shards).await?;
         let mut proposers = Vec::new();
         let expected = Arc::default();
         for (group, shard) in (1..).zip(&shards) {
@@ -303,6 +305,26 @@ async fn clear_discarded(storage: &Arc<Storage>) -> Result<(), ClusterError> {
     Ok(blocking(move || storage.clear_discarded(&applied))
         .await
         .map_err(|_| ClusterError::Stopped)??)
+}
+
+/// Makes each log of a single node reach the last outbox position that any shard has consumed.
+async fn pad_logs(storage: &Storage, shards: &[Arc<Shard>]) -> Result<(), ClusterError> {
+    if !storage.is_alone() || shards.len() == 1 {
+        return Ok(());
+    }
+    for (group, source) in (1..).zip(shards) {
+        let taken = |shard: &Arc<Shard>| shard.state.read().taken(source.id).index;
+        let index = shards.iter().map(taken).max().unwrap_or(0);
+        let (log, state) = (storage.log(group)?, storage.state(group)?);
+        blocking(move || pad_through(log.as_ref(), state.as_ref(), index))
+            .await
+            .map_err(|_| ClusterError::Stopped)?
+            .map_err(|error| {
+                let failed = |error| ClusterError::Raft(format!("{}: {error}", group_name(group)));
+                error.downcast().map_or_else(failed, ClusterError::Storage)
+            })?;
+    }
+    Ok(())
 }
 
 /// Loads the stored state of all shards, each on its own thread.

@@ -8,7 +8,7 @@
 //! <data>/ballast    space that the node frees when another program has filled the volume
 //! <data>/flushed    number of the last flushed log batch
 //! <data>/log-summary  the end and vote of each log, which let a start do without damaged batches
-//! <data>/identity   owner, format version, incarnation, database positions at a clean close
+//! <data>/identity   owner, format version, required release, incarnation, database positions at a clean close
 //! <data>/identity-copy  replaces a damaged `identity`
 //! <data>/wal/       log entries and votes, flushed before they are acknowledged; queued messages (`wal`)
 //! <data>/raft/      the log of an older release, until a start has converted it (`conversion`)
@@ -55,7 +55,8 @@
 //!
 //! A member with peers does not refuse damaged data. It keeps it in quarantine until they can
 //! refill the node (`store/quarantine.rs`). `check` reads all data of a stopped node. `recover`
-//! moves it aside, so that peers can refill the node.
+//! moves it aside, so that peers can refill the node. `lost_tail` lets a node without peers go on
+//! without the end of its log.
 
 #![cfg_attr(
     test,
@@ -86,8 +87,9 @@ pub use directory::{access, identity};
 #[doc(hidden)]
 pub use interface::repair;
 pub use interface::{error, log, space, state, stats};
-pub use offline::{check, recover};
+pub use offline::{check, lost_tail, recover};
 
+pub use directory::required_release::RequiredRelease;
 pub use error::StorageError;
 pub use identity::Identity;
 #[doc(hidden)]

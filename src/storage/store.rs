@@ -17,12 +17,15 @@ use std::sync::{Arc, OnceLock};
 use parking_lot::Mutex;
 
 use crate::directory::identity::{ClosedAt, Identity, IdentityFile, Repair, Stored};
+use crate::directory::required_release::RequiredRelease;
 use crate::directory::{Directory, access, ballast};
 use crate::engine::{bit_flips, folder, journal_reset};
 use crate::file_log::flushed_mark::{self, FlushedMark};
 use crate::file_log::{self, FileLogs, Opening};
 use crate::file_state::{self, FileStates};
-use crate::interface::error::{DAMAGE_ADVICE, FULL_ADVICE, LONE_ADVICE, StorageError};
+use crate::interface::error::{
+    DAMAGE_ADVICE, FULL_ADVICE, LONE_ADVICE, LONE_LOG_ADVICE, StorageError,
+};
 use crate::interface::log::LogStore;
 use crate::interface::repair::{PurgeMarkOf, Repairs};
 use crate::interface::space::{DiskSpace, Volume, free_bytes};
@@ -144,7 +147,7 @@ struct Files {
 
 impl Storage {
     /// Opens or creates the directory for the named node. `now_ms` seeds the incarnation. Refuses a
-    /// directory that is in use, has a newer format, belongs to another node, or has another shard
+    /// directory that is in use, is too new, belongs to another node, or has another shard
     /// count (unless the node never joined a cluster). `in-memory` mode does not touch `path`.
     pub fn open(
         path: &Path,
@@ -358,6 +361,19 @@ impl Storage {
     pub fn set_peer_names(&self, names: Vec<String>) -> Result<(), StorageError> {
         self.change_stored(|stored, _| {
             stored.others = Some(names);
+            Ok(())
+        })
+    }
+
+    /// The release that the directory names as necessary for its data.
+    pub fn required_release(&self) -> Option<RequiredRelease> {
+        self.identity.lock().requires.clone()
+    }
+
+    /// Makes earlier releases refuse the directory. Durable on return.
+    pub fn require_release(&self, required: RequiredRelease) -> Result<(), StorageError> {
+        self.change_stored(|stored, _| {
+            stored.requires = Some(required);
             Ok(())
         })
     }
@@ -956,14 +972,18 @@ impl Storage {
 /// Adds the advice for a single node to a report of damage, if the directory at `path` belongs to
 /// one.
 fn with_lone_advice(mut error: StorageError, path: &Path) -> StorageError {
-    if let StorageError::Damaged { what, .. } = &mut error
+    if let StorageError::Damaged { file, what, .. } = &mut error
         && IdentityFile::in_directory(path)
             .read()
             .ok()
             .flatten()
             .is_some_and(|stored| stored.is_alone())
     {
-        what.push_str(LONE_ADVICE);
+        what.push_str(if file.starts_with(path.join(crate::wal::DIRECTORY)) {
+            LONE_LOG_ADVICE
+        } else {
+            LONE_ADVICE
+        });
     }
     error
 }
@@ -1043,6 +1063,7 @@ fn new_identity(node_name: &str, shards: u16, incarnation: u64) -> Stored {
         marked: false,
         allows_wal: true,
         repair: Repair::default(),
+        requires: None,
     }
 }
 

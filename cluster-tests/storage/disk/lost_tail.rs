@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use troupemq_mqtt::QoS;
 
 use super::{create_session, drain, payload};
+use crate::cluster::upgrade::storage;
 use crate::harness::client::{Client, Options};
 use crate::harness::config::Config;
 use crate::harness::node::Node;
@@ -160,10 +161,9 @@ async fn when_all_members_lose_their_tails_they_keep_their_data_and_wait_for_the
     }
 }
 
-#[tokio::test]
-async fn a_single_node_refuses_to_start_and_names_the_command() {
-    let _permit = acquire(Weight::Node);
-    let mut node = Node::ready(Config::default());
+/// A single node whose session `queue` holds ten messages.
+async fn single_node_with_a_queue() -> Node {
+    let node = Node::ready(Config::default());
     create_session(node.mqtt(), "queue").await;
     queue(node.mqtt(), 0..10).await;
     wait::until("the node has stored its member list", SOON, || {
@@ -172,11 +172,91 @@ async fn a_single_node_refuses_to_start_and_names_the_command() {
             .contains("\"others\": []")
             .then_some(())
     });
-    node.kill();
-    cut_log_at(&node, 5);
+    node
+}
+
+/// Follows the advice of the start and of the commands, and starts the node.
+fn recover_tail(node: &mut Node) {
+    let checked = storage(&["check"], node);
+    assert!(
+        checked.code == Some(1)
+            && checked.stdout.contains("keeps the other data")
+            && !checked.stdout.contains("--lose-all"),
+        "{checked:?}"
+    );
+    let planned = storage(&["recover"], node);
+    assert!(
+        planned.code == Some(1) && planned.stdout.contains("may be lost"),
+        "{planned:?}"
+    );
     let refusal = node.refused();
     assert!(
-        refusal.status.code() == Some(2) && refusal.stderr.contains("storage recover --lose-all"),
+        refusal.status.code() == Some(2)
+            && refusal.stderr.contains("`troupemq storage recover`")
+            && !refusal.stderr.contains("--lose-all"),
         "{refusal:?}"
     );
+    let recovered = storage(&["recover", "--yes"], node);
+    assert!(
+        recovered.code == Some(0) && recovered.stdout.contains("may be lost"),
+        "{recovered:?}"
+    );
+    node.start();
+}
+
+/// The state is newer than the log, and has seen a later term.
+#[tokio::test]
+async fn a_single_node_with_an_older_copy_of_its_log_keeps_its_data() {
+    let _permit = acquire(Weight::Node);
+    let mut node = single_node_with_a_queue().await;
+    assert!(node.stop().success());
+    let wal = node.data().join("wal");
+    let segments = super::tree(&wal).into_iter().skip(1);
+    let older: Vec<_> = segments.map(|it| (fs::read(&it).unwrap(), it)).collect();
+    for number in 10..13 {
+        node.start();
+        queue(node.mqtt(), number..number + 1).await;
+        assert!(node.stop().success());
+    }
+    fs::remove_dir_all(&wal).unwrap();
+    fs::create_dir(&wal).unwrap();
+    for (bytes, path) in older {
+        fs::write(path, bytes).unwrap();
+    }
+    fs::write(node.data().join("log-summary"), "").unwrap();
+    recover_tail(&mut node);
+    assert_keeps(&mut node, 0..10, 13).await;
+}
+
+/// Asserts that the queue begins with `kept`, and keeps a further message through a crash. Any
+/// message in between must be one of the lost tail that the state has kept.
+async fn assert_keeps(node: &mut Node, kept: Range<usize>, next: usize) {
+    queue(node.mqtt(), next..next + 1).await;
+    node.kill();
+    node.start();
+    let mut client = Client::connect(node.mqtt(), &super::consumer("queue")).await;
+    for number in kept.clone() {
+        assert!(
+            client.message().await.payload == payload(number, LEN),
+            "{number}"
+        );
+    }
+    let mut rest = kept.end..=next;
+    loop {
+        let received = client.message().await.payload;
+        let number = rest.find(|number| received == payload(*number, LEN));
+        if number.expect("a later message") == next {
+            return;
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_single_node_refuses_to_start_and_names_the_command() {
+    let _permit = acquire(Weight::Node);
+    let mut node = single_node_with_a_queue().await;
+    node.kill();
+    cut_log_at(&node, 5);
+    recover_tail(&mut node);
+    assert_keeps(&mut node, 0..5, 10).await;
 }

@@ -210,10 +210,8 @@ impl Group {
             .map_err(unloaded)?;
         machine.check_no_gap(index).map_err(unloaded)?;
         let applied = machine.applied();
-        if let Some(last_applied) = applied
-            .last_applied()
-            .filter(|_| !may_vote.load(Ordering::Acquire))
-        {
+        // Both do nothing, unless the log has lost its tail.
+        if let Some(last_applied) = applied.last_applied() {
             log.remove_superseded(last_applied).await.map_err(failed)?;
             log.restore_vote(last_applied).await.map_err(failed)?;
         }

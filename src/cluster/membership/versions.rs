@@ -11,6 +11,8 @@
 //!   timer, so a leader change does not restart it. A new cluster raises the version at once.
 //! * Clients are served only from `VERSION_MIN` on. A lower version is raised to that as soon as a
 //!   majority runs this program, so that old data also opens with a dead member.
+//! * Each node writes the release that the cluster version needs into its data directory, so that an
+//!   older program can refuse the data and name that release.
 //! * Released encodings never change. A new kind is a new variant at the end, with its version in
 //!   `since`. Fields are never added.
 
@@ -20,11 +22,13 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use crate::env::blocking::blocking;
 use crate::env::clock::sleep_aligned;
-use crate::protocol::version::{VERSION_MIN, is_supported};
+use crate::protocol::version::{VERSION_MAX, VERSION_MIN, is_supported};
 use crate::replica::meta::MetaCommand;
 use crate::state::ClusterState;
 use crate::state::queries::propose_meta;
+use crate::storage::RequiredRelease;
 
 use super::POLL_INTERVAL;
 use super::lasting_warning::LastingWarning;
@@ -32,8 +36,46 @@ use super::lasting_warning::LastingWarning;
 /// The interval while the node is not ready until the version is raised.
 const START_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Raises the cluster version when it is due, and keeps the transport's minimum version at it.
+const RECORD_RETRY_INTERVAL: Duration = Duration::from_secs(10);
+
+const _: () = assert!(
+    RequiredRelease::VERSION_MAX == VERSION_MAX,
+    "name the release of the new version in storage/directory/required_release.rs"
+);
+
 pub async fn run(node: Arc<ClusterState>) {
+    futures_util::future::join(
+        record_required_release(&node),
+        raise_when_due(Arc::clone(&node)),
+    )
+    .await;
+}
+
+async fn record_required_release(node: &ClusterState) {
+    let mut changes = node.meta.watch();
+    loop {
+        let recorded = node.storage.required_release().map(|it| it.cluster_version);
+        let required = RequiredRelease::of(node.meta.cluster_version());
+        let Some(required) = required.filter(|it| Some(it.cluster_version) > recorded) else {
+            if changes.changed().await.is_err() {
+                return;
+            }
+            continue;
+        };
+        let storage = Arc::clone(&node.storage);
+        match blocking(move || storage.require_release(required)).await {
+            Ok(Ok(())) => {}
+            Ok(Err(error)) => {
+                tracing::warn!(%error, "cannot record the release that the data needs");
+                sleep_aligned(RECORD_RETRY_INTERVAL).await;
+            }
+            Err(_) => return,
+        }
+    }
+}
+
+/// Raises the cluster version when it is due, and keeps the transport's minimum version at it.
+async fn raise_when_due(node: Arc<ClusterState>) {
     let mut timer = UpgradeTimer::default();
     let mut had_older_member = false;
     let mut logged = None;

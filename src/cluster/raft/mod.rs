@@ -9,6 +9,7 @@ mod flush_delay;
 pub mod log_hold;
 pub mod log_store;
 pub mod messages;
+pub mod padding;
 pub mod rpc;
 pub mod runtime;
 pub mod snapshot;

@@ -10,7 +10,7 @@ use tokio::sync::watch;
 
 use crate::group::placement::Zones;
 use crate::protocol::codec::{decode, encode};
-use crate::protocol::version::is_supported;
+use crate::protocol::version::{VERSION_MAX, is_supported};
 use crate::raft::Payload;
 use crate::raft::state_machine::Machine;
 use crate::replica::meta::{Member, MetaEvent, MetaState};
@@ -38,8 +38,17 @@ pub struct Meta {
 }
 
 impl Meta {
+    /// Refuses a newer cluster version, whose records the shards would take for damage. The file
+    /// `identity` has caused a refusal before, unless the node died just after the raise.
     pub fn load(store: &dyn StateStore) -> Result<Arc<Self>, StorageError> {
         let (state, zones) = read(&mut |visit| store.load(visit))?;
+        if state.level > VERSION_MAX {
+            return Err(StorageError::NewerClusterVersion {
+                path: "state".into(),
+                cluster_version: state.level,
+                release: None,
+            });
+        }
         Ok(Arc::new(Self {
             first_incarnations: RwLock::new(supported_incarnations(&state)),
             state: RwLock::new(state),
@@ -260,4 +269,29 @@ fn read(load: &mut Load<'_>) -> Result<(MetaState, Zones), StorageError> {
         Ok(())
     })?;
     Ok((MetaState { level, ..state }, zones))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::storage::{Mode, Storage};
+
+    #[test]
+    fn a_newer_cluster_version_is_refused_and_is_no_damage() {
+        let storage = Storage::open("unused".as_ref(), Mode::InMemory, "a", 1, 1).unwrap();
+        let store = storage.state(0).unwrap();
+        let load = |version: u16| {
+            let record = (VERSION_KEY.to_vec(), Some(version.to_be_bytes().to_vec()));
+            store.write(vec![record], vec![1]).unwrap();
+            Meta::load(store.as_ref()).map(|meta| meta.cluster_version())
+        };
+        assert_eq!(load(VERSION_MAX).unwrap(), VERSION_MAX);
+        let error = load(VERSION_MAX + 1).unwrap_err();
+        assert!(
+            error.to_string().ends_with("run a newer release"),
+            "{error}"
+        );
+        storage.note_damage(&error);
+        assert_eq!(storage.found_damage(), None);
+    }
 }

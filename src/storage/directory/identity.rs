@@ -7,12 +7,18 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
+use super::required_release::RequiredRelease;
 use crate::engine::folder;
 use crate::interface::damage::Damage;
 use crate::interface::error::StorageError;
 
 /// The format version of the whole directory. A newer version is refused.
-pub(crate) const FORMAT_VERSION: u32 = 2;
+///
+/// Only a directory with `Stored::requires` has this version. So the releases that would ignore that
+/// key refuse the directory too.
+pub(crate) const FORMAT_VERSION: u32 = 3;
+/// The version of any other directory that may have a write-ahead log.
+const FORMAT_WITH_WAL: u32 = 2;
 /// The version of a directory without a write-ahead log, which all releases read.
 const FORMAT_WITHOUT_WAL: u32 = 1;
 
@@ -67,6 +73,15 @@ pub(crate) struct Stored {
     pub(crate) allows_wal: bool,
     #[serde(default, skip_serializing_if = "Repair::is_empty")]
     pub(crate) repair: Repair,
+    /// Set from cluster version 12 on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) requires: Option<RequiredRelease>,
+}
+
+/// The part of `Stored` that every later format keeps.
+#[derive(Deserialize)]
+struct Requirement {
+    requires: RequiredRelease,
 }
 
 /// A node's incarnation and the number of its last flushed log batch. It never decreases, unless
@@ -97,6 +112,14 @@ impl Repair {
 }
 
 impl Stored {
+    fn format_version(&self) -> u32 {
+        match (&self.requires, self.allows_wal) {
+            (Some(_), _) => FORMAT_VERSION,
+            (None, true) => FORMAT_WITH_WAL,
+            (None, false) => FORMAT_WITHOUT_WAL,
+        }
+    }
+
     /// Whether the node is known to be its cluster's only member.
     pub(crate) fn is_alone(&self) -> bool {
         self.others.as_ref().is_some_and(Vec::is_empty)
@@ -162,8 +185,25 @@ impl IdentityFile {
         &self.path
     }
 
-    /// `None` if there is no such file.
+    /// `None` if there is no such file. Refuses the data of a newer release, also if only the copy
+    /// tells of it.
     pub(crate) fn read(&self) -> Result<Option<Stored>, StorageError> {
+        let read = self.read_file();
+        if !matches!(read, Ok(Some(_)))
+            && self.has_state()
+            && let Err(newer @ StorageError::NewerClusterVersion { .. }) = self.copy().read_file()
+        {
+            return Err(newer);
+        }
+        read
+    }
+
+    /// Without a state, the operator has removed the data and the identity, but not the copy.
+    fn has_state(&self) -> bool {
+        self.path.with_file_name("state").exists()
+    }
+
+    fn read_file(&self) -> Result<Option<Stored>, StorageError> {
         let text = match crate::engine::disk::read(&self.path) {
             Ok(text) => text,
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
@@ -198,9 +238,7 @@ impl IdentityFile {
         };
         let stored = self.copy().read_existing().ok()?;
         let keeps_data = stored.initialised && stored.repair.discarded.is_empty();
-        // Without a state, the operator has removed the data and the identity.
-        (damage.is_damage() && keeps_data && self.path.with_file_name("state").exists())
-            .then_some((stored, damage))
+        (damage.is_damage() && keeps_data && self.has_state()).then_some((stored, damage))
     }
 
     /// The checksum does not cover the format version.
@@ -221,11 +259,7 @@ impl IdentityFile {
     pub(crate) fn write(&self, stored: &Stored) -> Result<(), StorageError> {
         let json = serde_json::to_vec_pretty(stored)
             .map_err(|error| StorageError::Engine(error.to_string()))?;
-        let version = if stored.allows_wal {
-            FORMAT_VERSION
-        } else {
-            FORMAT_WITHOUT_WAL
-        };
+        let version = stored.format_version();
         let mut text = format!("{MAGIC} {version} {:08x}\n", crc32fast::hash(&json)).into_bytes();
         text.extend_from_slice(&json);
         [&self.copy().path, &self.path]
@@ -253,6 +287,17 @@ impl IdentityFile {
         let found: u32 = version
             .parse()
             .map_err(|_| damaged("format version is not a number"))?;
+        let is_intact = crc == format!("{:08x}", crc32fast::hash(json));
+        if is_intact
+            && let Ok(Requirement { requires }) = serde_json::from_slice(json)
+            && requires.is_newer()
+        {
+            return Err(StorageError::NewerClusterVersion {
+                path: self.path.parent().unwrap_or(&self.path).to_owned(),
+                cluster_version: requires.cluster_version,
+                release: Some(requires.release),
+            });
+        }
         if found > FORMAT_VERSION {
             return Err(StorageError::NewerFormat {
                 path: self.path.clone(),
@@ -260,14 +305,18 @@ impl IdentityFile {
                 known: FORMAT_VERSION,
             });
         }
-        if found < FORMAT_WITHOUT_WAL || crc != format!("{:08x}", crc32fast::hash(json)) {
+        if !is_intact {
             return Err(damaged("checksum does not match"));
         }
         let stored = serde_json::from_slice(json).map_err(|error| damaged(&error.to_string()))?;
-        Ok(Stored {
+        let stored = Stored {
             allows_wal: found > FORMAT_WITHOUT_WAL,
             ..stored
-        })
+        };
+        if stored.format_version() != found {
+            return Err(damaged("its format version is wrong"));
+        }
+        Ok(stored)
     }
 }
 
@@ -296,6 +345,7 @@ mod tests {
             marked: true,
             allows_wal: false,
             repair: Repair::default(),
+            requires: None,
         }
     }
 
@@ -320,6 +370,45 @@ mod tests {
             serde_json::from_value::<Stored>(released).unwrap(),
             stored()
         );
+    }
+
+    #[test]
+    fn the_required_release_keeps_its_keys_and_raises_the_format_version() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = IdentityFile::in_directory(dir.path());
+        let stored = Stored {
+            requires: RequiredRelease::of(12),
+            allows_wal: true,
+            ..stored()
+        };
+        file.write(&stored).unwrap();
+        assert_eq!(file.read().unwrap(), Some(stored));
+        let text = fs::read_to_string(file.path()).unwrap();
+        let (header, json) = text.split_once('\n').unwrap();
+        assert!(header.starts_with("troupemq-data 3 "), "{header}");
+        assert_eq!(
+            serde_json::from_str::<serde_json::Value>(json).unwrap()["requires"],
+            serde_json::json!({ "cluster_version": 12, "release": "0.7.0" })
+        );
+    }
+
+    #[test]
+    fn a_later_format_or_the_copy_alone_names_the_release() {
+        let json = r#"{"requires":{"cluster_version":99,"release":"9.1.0"}}"#;
+        let crc = crc32fast::hash(json.as_bytes());
+        for (name, format) in [(FILE_NAME, 3), (FILE_NAME, 9), (COPY_NAME, 3)] {
+            let dir = tempfile::tempdir().unwrap();
+            fs::create_dir(dir.path().join("state")).unwrap();
+            let text = format!("{MAGIC} {format} {crc:08x}\n{json}");
+            fs::write(dir.path().join(name), text).unwrap();
+            let file = IdentityFile::in_directory(dir.path());
+            let error = file.read().unwrap_err().to_string();
+            assert!(
+                error.ends_with("run release 9.1.0 or a later one"),
+                "{error}"
+            );
+            assert!(file.replacement().is_none());
+        }
     }
 
     #[test]

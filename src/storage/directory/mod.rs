@@ -3,6 +3,7 @@
 pub mod access;
 pub(crate) mod ballast;
 pub mod identity;
+pub(crate) mod required_release;
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{ErrorKind, Read, Seek, SeekFrom, Write};

@@ -12,6 +12,9 @@ pub(crate) const DAMAGE_ADVICE: &str = " (run `troupemq storage check` to list a
 /// Replaces `DAMAGE_ADVICE` for a node that cannot be refilled.
 pub(crate) const LONE_ADVICE: &str = "; this node has no peers, so empty it with `troupemq storage recover --lose-all`, start it and restore a backup";
 
+/// Replaces `LONE_ADVICE` for damage in the log, which may lack only its end.
+pub(crate) const LONE_LOG_ADVICE: &str = "; this node has no peers, so run `troupemq storage recover`, which says whether it can keep its data";
+
 /// Ends the report of damage that costs one record (`repair`).
 const REPAIRABLE: &str = " (one stored message is affected)";
 
@@ -35,6 +38,16 @@ pub enum StorageError {
         path: PathBuf,
         found: u32,
         known: u32,
+    },
+    #[error(
+        "data directory {path} has cluster version {cluster_version}, which is too new for this release; run {}",
+        .release.as_ref().map_or_else(|| "a newer release".to_owned(), |it| format!("release {it} or a later one"))
+    )]
+    NewerClusterVersion {
+        path: PathBuf,
+        cluster_version: u16,
+        /// The first release that has this version, if the data names it.
+        release: Option<String>,
     },
     #[error(
         "data directory {path} belongs to {found}, not to {expected}; use another --data directory or restore the configuration"
@@ -65,7 +78,7 @@ pub enum StorageError {
     },
     #[error(
         "{file} is damaged at {offset}: {what}{}",
-        if .what.ends_with(LONE_ADVICE) || .what.ends_with(REPAIRABLE) { "" } else { DAMAGE_ADVICE }
+        damage_advice(.what)
     )]
     Damaged {
         file: PathBuf,
@@ -212,6 +225,15 @@ pub fn is_damage(error: &std::io::Error) -> bool {
         Some(Errno::MFILE | Errno::NFILE | Errno::NOLCK | Errno::NOBUFS)
     );
     !lacks_permission && !lacks_resource
+}
+
+fn damage_advice(what: &str) -> &'static str {
+    let endings = [LONE_ADVICE, LONE_LOG_ADVICE, REPAIRABLE];
+    if endings.iter().any(|ending| what.ends_with(ending)) {
+        ""
+    } else {
+        DAMAGE_ADVICE
+    }
 }
 
 fn io_advice(error: &std::io::Error) -> &'static str {

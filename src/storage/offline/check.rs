@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::directory::Directory;
-use crate::directory::identity::{Identity, IdentityFile};
+use crate::directory::identity::{Identity, IdentityFile, Stored};
 use crate::engine::{bit_flips, files, journal_check};
 use crate::file_log::engine_log::EngineLog;
 use crate::file_log::{self, FileLogs, Opening};
@@ -105,6 +105,20 @@ pub fn run_with(
     purge_mark_of: Option<PurgeMarkOf>,
     visit: &mut dyn FnMut(Seen<'_>),
 ) -> Result<Report, StorageError> {
+    run_prepared(path, scratch, purge_mark_of, &mut |_, _| Ok(true), visit)
+}
+
+/// Changes the scratch copy at a path, and the identity. Returns whether the check should go on.
+type Prepare<'a> = dyn FnMut(&Path, &mut Stored) -> Result<bool, StorageError> + 'a;
+
+/// Like `run_with`, for the data as `prepare` leaves it.
+pub(super) fn run_prepared(
+    path: &Path,
+    scratch: &[PathBuf],
+    purge_mark_of: Option<PurgeMarkOf>,
+    prepare: &mut Prepare<'_>,
+    visit: &mut dyn FnMut(Seen<'_>),
+) -> Result<Report, StorageError> {
     let _directory = Directory::inspect_node(path)?;
     let mut report = Report::default();
     let file = IdentityFile::in_directory(path);
@@ -121,7 +135,7 @@ pub fn run_with(
             place: damage.finding(),
         });
     }
-    let stored = match read {
+    let mut stored = match read {
         Ok(stored) => stored,
         Err(error @ StorageError::Damaged { .. }) => {
             report.damage.push(error.finding());
@@ -144,6 +158,9 @@ pub fn run_with(
     let copy = ScratchCopy::make(path, scratch, &name)?;
     // This comes first, because the engine may replace files of the copy.
     let damaged_files = damaged_files(&copy);
+    if !prepare(&copy.path, &mut stored)? {
+        return Ok(report);
+    }
     let groups = stored.identity.shards + 1;
     report.groups = vec![GroupReport::default(); usize::from(groups)];
     let mut found = Findings {

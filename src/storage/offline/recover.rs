@@ -55,7 +55,7 @@ impl Recovery {
 }
 
 /// Returns what `run` would do, without changing anything. Refuses a directory that is in use or
-/// has a newer format.
+/// needs a newer release.
 pub fn plan(path: &Path, policy: IdentityPolicy, now_ms: u64) -> Result<Recovery, StorageError> {
     let _directory = Directory::inspect_node(path)?;
     Ok(planned(path, policy, now_ms)?.0)
@@ -112,6 +112,7 @@ pub fn run(path: &Path, policy: IdentityPolicy, now_ms: u64) -> Result<Recovery,
             // Every release can use the empty directory.
             allows_wal: false,
             repair: Default::default(),
+            requires: None,
         };
         file.write(&empty)?;
     }

@@ -6,7 +6,7 @@ use super::*;
 use crate::repair::Repairs;
 
 const BLOCK: usize = 4096;
-const REPAIRS: Repairs = Repairs {
+pub(super) const REPAIRS: Repairs = Repairs {
     purge_mark_of: |applied| {
         Some((
             u64::from_be_bytes(applied.try_into().ok()?),

@@ -40,7 +40,7 @@ pub(crate) fn rebuild(
 
 /// Makes the closed states durable. Returns the last entry that each holds, and the newest segment
 /// that they refer to.
-pub(super) fn flush_states(
+pub(crate) fn flush_states(
     data: &Path,
     opening: Opening,
     closed_at: Option<u64>,

@@ -5,6 +5,8 @@
 //! ones. The result is the log that a purge up to each group's state would have left, with the same
 //! votes and the same last entries. So the node forgets nothing that it has promised. The old
 //! segments are retired, and their damage then costs single messages.
+//!
+//! An operator can have a log that lacks its tail rebuilt in the same way, which does lose entries.
 
 use std::hash::{BuildHasher, RandomState};
 
@@ -82,12 +84,41 @@ impl Wal {
         applied: &[Option<Applied>],
         last_referenced: u64,
     ) -> Result<bool, StorageError> {
-        let index = self.index.read();
         let covers_damage =
             |summary: &Summary| summary.batch >= left_out && summary.groups.len() == applied.len();
         let Some(summary) = self.read_summary().filter(covers_damage) else {
             return Ok(false);
         };
+        self.write_rebuilt(&summary, applied, last_referenced)
+    }
+
+    /// Makes a loaded log count the batches up to `flushed` as its own, and as empty. Changes no
+    /// file, and leaves all segments retired.
+    pub(crate) fn give_up_tail(&self, flushed: u64) {
+        let mut index = self.index.write();
+        index.last_batch = index.last_batch.max(flushed);
+        index.replay_start = u64::MAX;
+    }
+
+    /// Like `rebuild`, after `give_up_tail`. Returns false only if entries are missing between a
+    /// state and its log.
+    pub(crate) fn rebuild_without_tail(
+        &self,
+        applied: &[Option<Applied>],
+        last_referenced: u64,
+    ) -> Result<bool, StorageError> {
+        let loaded = Summary::of(&self.index.read());
+        self.write_rebuilt(&loaded, applied, last_referenced)
+    }
+
+    /// `summary` says what the rebuilt log and the states must hold.
+    fn write_rebuilt(
+        &self,
+        summary: &Summary,
+        applied: &[Option<Applied>],
+        last_referenced: u64,
+    ) -> Result<bool, StorageError> {
+        let index = self.index.read();
         let number = index.last_segment().max(last_referenced) + 1;
         let salt = RandomState::new().hash_one(number);
         let last_batch = index.last_batch;

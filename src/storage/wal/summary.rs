@@ -38,7 +38,7 @@ pub(super) struct GroupSummary {
 }
 
 impl Summary {
-    fn of(index: &Index) -> Self {
+    pub(super) fn of(index: &Index) -> Self {
         let of_group = |log: &GroupLog| GroupSummary {
             next_index: log.next_index(),
             vote: log.vote.clone(),

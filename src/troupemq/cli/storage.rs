@@ -7,15 +7,17 @@ use std::process::ExitCode;
 
 use clap::{Arg, ArgAction, ArgMatches, Args, Subcommand};
 
+use crate::cluster::purge_mark_of;
 use crate::replica::repair::{DamagedPayloads, describe};
 use crate::storage::check::{self, Report, Seen};
+use crate::storage::lost_tail::{self, LostTail};
 use crate::storage::recover::{self, IdentityPolicy, Recovery};
 
 use super::write_line;
 
 /// Exit status if `check` finds damage, or if `recover` changes nothing.
 const EXIT_DAMAGED: u8 = 1;
-/// Exit status if the directory is missing, in use or not accessible.
+/// Exit status if the directory is missing, in use, not accessible or too new.
 const EXIT_UNUSABLE: u8 = 2;
 
 #[derive(Debug, Clone, PartialEq, Eq, Subcommand)]
@@ -33,7 +35,10 @@ pub enum StorageCommand {
     /// to a folder inside the data directory, and is kept unless you add --delete. The node keeps
     /// its identity. After its next start it copies all data from its peers, and cannot vote until
     /// that is done. Recover one node at a time: wait until `troupemq cluster status` shows it as a
-    /// voter again. A single-node cluster has no peers, so it requires --lose-all.
+    /// voter again.
+    ///
+    /// A single node has no peers. If only the end of its log is missing, the command keeps the other
+    /// data and says what may be lost. Other damage requires --lose-all.
     #[command(after_long_help = RECOVER_EXAMPLES)]
     Recover(RecoverArgs),
 }
@@ -56,7 +61,7 @@ pub struct RecoverArgs {
 
     /// Give up the node's identity as well as its data, so that it starts as a new, empty node
     ///
-    /// Use this for a single-node cluster, or if every node of a cluster lost its data. If the node
+    /// Use this for a single node whose data cannot be kept, or if every node of a cluster lost its data. If the node
     /// has peers, it rejoins their cluster and is refilled.
     #[arg(long)]
     pub lose_all: bool,
@@ -66,7 +71,7 @@ const CHECK_EXAMPLES: &str = "\
 Examples:
   troupemq storage check --data /var/lib/troupemq
 
-Exit status: 0 no damage, 1 damage found, 2 the directory is missing, in use, not accessible or not a data directory.";
+Exit status: 0 no damage, 1 damage found, 2 the directory is missing, in use, not accessible, of a newer release or not a data directory.";
 
 const RECOVER_EXAMPLES: &str = "\
 Examples:
@@ -74,7 +79,7 @@ Examples:
       Print what would be done
   troupemq storage recover --data /var/lib/troupemq --yes
 
-Exit status: 0 success, 1 nothing was done (--yes is missing, or --lose-all is missing for a node without peers), 2 the directory is missing, in use, not accessible or not a data directory.";
+Exit status: 0 success, 1 nothing was done (--yes is missing, or --lose-all is missing for a node without peers), 2 the directory is missing, in use, not accessible, of a newer release or not a data directory.";
 
 /// Runs the command and returns the exit status.
 pub fn run(command: &StorageCommand) -> ExitCode {
@@ -126,15 +131,20 @@ pub(super) fn run_recover_and_delete(arguments: &RecoverArgs) -> ExitCode {
     ))
 }
 
-fn check(data: &Path, out: &mut impl Write, err: &mut impl Write) -> u8 {
+/// The folders that may take a scratch copy of the data.
+fn scratch_places(data: &Path) -> Vec<PathBuf> {
     let beside = data
         .canonicalize()
         .ok()
         .and_then(|data| Some(data.parent()?.to_owned()));
-    let places: Vec<PathBuf> = beside
+    beside
         .into_iter()
         .chain([std::env::temp_dir(), PathBuf::from("/dev/shm")])
-        .collect();
+        .collect()
+}
+
+fn check(data: &Path, out: &mut impl Write, err: &mut impl Write) -> u8 {
+    let places = scratch_places(data);
     let mut messages = 0;
     let mut payloads: BTreeMap<u16, DamagedPayloads> = BTreeMap::new();
     // By place. All parts in a missing segment have the same one.
@@ -168,12 +178,7 @@ fn check(data: &Path, out: &mut impl Write, err: &mut impl Write) -> u8 {
             }
         }
     };
-    match check::run_with(
-        data,
-        &places,
-        Some(crate::cluster::purge_mark_of),
-        &mut print_message,
-    ) {
+    match check::run_with(data, &places, Some(purge_mark_of), &mut print_message) {
         Ok(report) => {
             for (place, parts) in payload_parts {
                 match parts {
@@ -184,7 +189,10 @@ fn check(data: &Path, out: &mut impl Write, err: &mut impl Write) -> u8 {
                     ),
                 }
             }
-            print_report(&report, messages, &unchecked, out);
+            let lacks_only_tail = report.others.as_ref().is_some_and(Vec::is_empty)
+                && !report.damage.is_empty()
+                && lost_tail::find(data, &places, purge_mark_of).is_ok_and(|it| it.is_some());
+            print_report(&report, messages, &unchecked, lacks_only_tail, out);
             if report.damage.len() + messages == 0 {
                 0
             } else {
@@ -199,6 +207,7 @@ fn print_report(
     report: &Report,
     damaged_messages: usize,
     unchecked: &[String],
+    lacks_only_tail: bool,
     out: &mut impl Write,
 ) {
     if let Some(identity) = &report.identity {
@@ -252,6 +261,10 @@ fn print_report(
         return;
     }
     match report.others.as_deref() {
+        Some([]) if lacks_only_tail => write_line(
+            out,
+            "only the end of the log is missing; `troupemq storage recover` keeps the other data",
+        ),
         Some([]) => {
             write_line(
                 out,
@@ -308,8 +321,7 @@ fn recover(
     let now_ms = now.map_or(0, |now| u64::try_from(now.as_millis()).unwrap_or(0));
     let planned = match recover::plan(data, policy, now_ms) {
         Ok(planned) if planned.is_alone() && !lose_all => {
-            write_line(err, SINGLE_NODE);
-            return EXIT_DAMAGED;
+            return recover_single_node(data, *yes, out, err);
         }
         Ok(planned) => planned,
         Err(error) => return unusable(&error.to_string(), err),
@@ -348,8 +360,50 @@ fn recover(
     if *yes { 0 } else { EXIT_DAMAGED }
 }
 
-const SINGLE_NODE: &str = "troupemq: nothing was done: this is a single-node cluster, so no peer can refill it. Use --lose-all \
-    to set all data aside. Then start the node, which is empty, and restore a backup.";
+const SINGLE_NODE: &str = "troupemq: nothing was done: this is a single-node cluster, so no peer can refill it. Its data \
+    can be kept only if it starts, or lacks nothing but the end of its log. If it does not start, use --lose-all to set all data \
+    aside. Then start the node, which is empty, and restore a backup.";
+
+fn recover_single_node(data: &Path, yes: bool, out: &mut impl Write, err: &mut impl Write) -> u8 {
+    let LostTail { batches, messages } =
+        match lost_tail::find(data, &scratch_places(data), purge_mark_of) {
+            Ok(Some(tail)) => tail,
+            Ok(None) => {
+                write_line(err, SINGLE_NODE);
+                return EXIT_DAMAGED;
+            }
+            Err(error) => return unusable(&error.to_string(), err),
+        };
+    write_line(
+        out,
+        format_args!("only the end of the log is missing: at least {batches} of its last writes"),
+    );
+    write_line(
+        out,
+        "messages, subscriptions and other changes that the node acknowledged in them may be lost, and messages that were \
+         consumed in them may be delivered again",
+    );
+    if messages > 0 {
+        write_line(
+            out,
+            format_args!(
+                "stored messages without content: {messages}; the node gives them up, and its log names their queues"
+            ),
+        );
+    }
+    if !yes {
+        write_line(
+            out,
+            "nothing was done: to accept this loss and keep all other data, add --yes",
+        );
+        return EXIT_DAMAGED;
+    }
+    if let Err(error) = lost_tail::accept(data, purge_mark_of) {
+        return unusable(&error.to_string(), err);
+    }
+    write_line(out, "kept all other data; start the node");
+    0
+}
 
 fn print_recovery(
     recovery: &Recovery,
