@@ -24,8 +24,16 @@ pub fn node(settings: &Settings) -> NodeSettings {
 
 /// The actors' settings. Byte limits that `settings` leaves open derive from the memory budget.
 pub fn node_within(settings: &Settings, resources: &Resources) -> NodeSettings {
+    let incomplete_bytes_max = settings
+        .restrictions
+        .max_incomplete_packet_memory
+        .unwrap_or(resources.incomplete_packets_bytes());
+    let publish_bytes_max = resources.publish_bytes_max(incomplete_bytes_max);
     NodeSettings {
         session: Arc::new(SessionSettings {
+            max_packet_size_bytes: u32::try_from(publish_bytes_max)
+                .unwrap_or(u32::MAX)
+                .min(settings.mqtt.max_packet_size_bytes),
             max_inflight: resources.max_in_flight.unwrap_or(MAX_INFLIGHT),
             ..session(settings)
         }),
@@ -38,10 +46,7 @@ pub fn node_within(settings: &Settings, resources: &Resources) -> NodeSettings {
             .restrictions
             .max_qos0_memory
             .unwrap_or(resources.memory_queues_bytes()),
-        incomplete_bytes_max: settings
-            .restrictions
-            .max_incomplete_packet_memory
-            .unwrap_or(resources.incomplete_packets_bytes()),
+        incomplete_bytes_max,
         inbound_bytes_per_s: settings.restrictions.incoming_bandwidth_throttling,
         max_connections: settings.restrictions.max_connections,
         clients_per_second: settings.shutdown.clients_per_second,

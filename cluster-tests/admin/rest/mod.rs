@@ -5,6 +5,7 @@ pub mod api;
 mod bans;
 mod clients;
 mod findings;
+mod limits;
 mod management;
 mod messages;
 mod openapi;

@@ -6,7 +6,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use bytestring::ByteString;
-use troupemq_mqtt::{Message, QoS, topic_name};
+use troupemq_mqtt::{Message, QoS, codec, topic_name};
 use troupemq_server::actor::auth::state::bridged_topics::BridgedTopics;
 use troupemq_server::actor::memory::charge::Lack;
 use troupemq_server::actor::memory::state::Need;
@@ -29,6 +29,9 @@ impl Admin {
             &self.node.settings.session,
             &self.node.bridged_topics,
         )?;
+        if let Some(fault) = self.node.topic_size_fault(&message.topic) {
+            return Err(invalid("topic", fault));
+        }
         self.check_current()?;
         let refusal = |error| refusal(error, !self.node.memory_admission().has_room(Need::New));
         let mut publisher = self.client.publisher();
@@ -63,7 +66,7 @@ fn refusal(error: PublishError, is_memory_full: bool) -> ApiError {
     }
 }
 
-fn invalid(field: &str, why: impl std::fmt::Display) -> ApiError {
+pub(super) fn invalid(field: &str, why: impl std::fmt::Display) -> ApiError {
     ApiError::invalid(format_args!("The field '{field}' is invalid: {why}"))
 }
 
@@ -148,8 +151,20 @@ fn message(
         received_at_ms: Timestamp::now().0,
         origin: consumer::origin(PUBLISHER),
     };
+    if let Some(fault) = codec::user_properties_fault(&message.user_properties) {
+        return Err(invalid("userProperties", fault));
+    }
+    let properties = message.user_properties.iter();
+    let texts = properties
+        .flat_map(|(name, value)| [name, value])
+        .chain(&message.content_type)
+        .chain(&message.response_topic)
+        .chain([&message.topic]);
+    let bytes = message.payload.len()
+        + message.correlation_data.as_ref().map_or(0, Bytes::len)
+        + texts.map(|text| text.len()).sum::<usize>();
     let bytes_max = limits.max_packet_size_bytes;
-    if (message.payload.len() + message.topic.len()) as u64 > u64::from(bytes_max) {
+    if bytes as u64 > u64::from(bytes_max) {
         return Err(ApiError::too_large(format_args!(
             "The message is larger than mqtt/packets/max-packet-size, {bytes_max} bytes"
         )));
@@ -256,10 +271,12 @@ mod tests {
                 .to_vec(),
             b"+/8="
         );
-        let error = checked(json!({"topic": "a", "payload": "a".repeat(20)}))
-            .unwrap_err()
-            .to_string();
-        assert!(error.contains("max-packet-size"), "{error}");
+        for field in ["payload", "contentType", "responseTopic"] {
+            let error = checked(json!({"topic": "a", field: "a".repeat(20)}))
+                .unwrap_err()
+                .to_string();
+            assert!(error.contains("max-packet-size"), "{error}");
+        }
     }
 
     #[test]

@@ -8,6 +8,7 @@ use std::cmp::Ordering;
 use bytestring::ByteString;
 use troupemq_core::replica::command::SubscriptionRecord;
 use troupemq_core::replica::{Command, ConnectionRef, Outcome, State, footprint};
+use troupemq_core::routing::filter_weight;
 use troupemq_mqtt::packet::{RetainHandling, SubscriptionOptions};
 use troupemq_mqtt::{QoS, SubscriptionFilter, topic_filter};
 use troupemq_server::actor::memory::state::Need;
@@ -54,6 +55,9 @@ impl Admin {
         new: &NewSubscription,
     ) -> Result<Subscription, ApiError> {
         let limits = &self.node.settings.session;
+        if let Some(fault) = self.node.topic_size_fault(&new.topic_filter) {
+            return Err(super::publish::invalid("topicFilter", fault));
+        }
         let filter = SubscriptionFilter::parse(&super::publish::text(
             "topicFilter",
             self.expand_queue_prefix(&new.topic_filter),
@@ -114,14 +118,23 @@ impl Admin {
                 "The client has no permission for this subscription; add one to {place}"
             )));
         }
-        let is_present = self.read(self.node.shard_of(id), |state| {
-            state
-                .stored_session(id)
-                .is_some_and(|it| it.subscriptions.contains_key(&filter))
+        let (count, is_present) = self.read(self.node.shard_of(id), |state| {
+            let stored = state.stored_session(id).map(|it| &it.subscriptions);
+            stored.map_or((0, false), |it| (it.len(), it.contains_key(&filter)))
         })?;
         let _charge = if is_present {
             None
         } else {
+            let weight = self.node.routing.weight_of(id) + filter_weight(&filter);
+            if !self
+                .node
+                .client_limits()
+                .allows_subscriptions(count + 1, weight)
+            {
+                return Err(ApiError::conflict(
+                    "The client has reached restrictions/per-client/max-subscriptions",
+                ));
+            }
             let bytes = footprint::subscription_bytes(&filter);
             Some(self.charge(Need::Growth, bytes).await?)
         };

@@ -78,6 +78,10 @@ pub(super) async fn subscribe_to_topics(
     query: Params<StreamQuery>,
 ) -> Result<HttpResponse, ApiError> {
     let filters = filters(request.query_string())?;
+    let size_fault = |filter: &String| recorder.context.node().topic_size_fault(filter);
+    if let Some(fault) = filters.iter().find_map(size_fault) {
+        return Err(ApiError::invalid_query("topic", fault));
+    }
     let payload_bytes = query.payload_bytes.unwrap_or(PAYLOAD_BYTES_DEFAULT);
     if payload_bytes > PAYLOAD_BYTES_MAX {
         return Err(ApiError::invalid_query(

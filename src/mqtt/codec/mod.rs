@@ -40,7 +40,7 @@ pub use delivery::{encode_delivery, encode_delivery_with_topic};
 pub use error::DecodeError;
 pub use utf8::has_discouraged;
 pub use v3_1_1::v3_return_code;
-pub use v5::disconnect_code_from_client;
+pub use v5::{disconnect_code_from_client, user_properties_fault};
 
 use super::packet::{PacketId, Publish, PublishAck};
 use super::{Packet, ProtocolVersion, ReasonCode};

@@ -5,9 +5,14 @@ use bytes::{Buf, Bytes};
 use bytestring::ByteString;
 
 use super::DecodeError;
+use crate::ReasonCode;
 use crate::packet::PacketId;
 
 const TRUNCATED: DecodeError = DecodeError::Malformed("a field goes beyond the end of the packet");
+
+/// The filters in one packet, which are as many as a session can have by default. A short filter
+/// takes a hundred times its size until it is stored.
+const FILTERS_MAX: usize = 100_000;
 
 /// The part of a packet not read yet.
 pub(super) struct Reader {
@@ -26,6 +31,24 @@ impl Reader {
     /// Takes all that is left.
     pub(super) fn take_rest(&mut self) -> Bytes {
         std::mem::take(&mut self.rest)
+    }
+
+    /// Reads the rest of a SUBSCRIBE or UNSUBSCRIBE.
+    pub(super) fn filters<T>(
+        &mut self,
+        mut read_one: impl FnMut(&mut Self) -> Result<T, DecodeError>,
+    ) -> Result<Vec<T>, DecodeError> {
+        let mut filters = Vec::new();
+        while !self.is_empty() {
+            if filters.len() == FILTERS_MAX {
+                return Err(DecodeError::Code(
+                    ReasonCode::PacketTooLarge,
+                    "the packet has more than 100,000 topic filters",
+                ));
+            }
+            filters.push(read_one(self)?);
+        }
+        Ok(filters)
     }
 
     /// Refuses trailing bytes.

@@ -174,8 +174,7 @@ fn read_ack(reader: &mut Reader) -> Result<PublishAck, DecodeError> {
 
 fn read_subscribe(reader: &mut Reader) -> Result<Subscribe, DecodeError> {
     let packet_id = reader.packet_id()?;
-    let mut filters = Vec::new();
-    while !reader.is_empty() {
+    let filters = reader.filters(|reader| {
         let filter = reader.string()?;
         // [MQTT-3.8.3-4 of 3.1.1]: the upper six bits are reserved, and QoS 3 is invalid.
         let qos = QoS::from_bits(reader.u8()?).ok_or(DecodeError::Malformed("requested QoS"))?;
@@ -185,8 +184,8 @@ fn read_subscribe(reader: &mut Reader) -> Result<Subscribe, DecodeError> {
             retain_as_published: false,
             retain_handling: RetainHandling::Send,
         };
-        filters.push(SubscriptionRequest { filter, options });
-    }
+        Ok(SubscriptionRequest { filter, options })
+    })?;
     // [MQTT-3.8.3-3 of 3.1.1]
     if filters.is_empty() {
         return Err(DecodeError::Protocol("SUBSCRIBE without topic filter"));
@@ -222,10 +221,7 @@ fn read_suback(reader: &mut Reader) -> Result<Suback, DecodeError> {
 
 fn read_unsubscribe(reader: &mut Reader) -> Result<Unsubscribe, DecodeError> {
     let packet_id = reader.packet_id()?;
-    let mut filters = Vec::new();
-    while !reader.is_empty() {
-        filters.push(reader.string()?);
-    }
+    let filters = reader.filters(Reader::string)?;
     // [MQTT-3.10.3-2 of 3.1.1]
     if filters.is_empty() {
         return Err(DecodeError::Protocol("UNSUBSCRIBE without topic filter"));

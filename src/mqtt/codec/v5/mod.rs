@@ -12,6 +12,7 @@ mod subscribe;
 mod unsubscribe;
 
 pub(super) use connect::read_connect;
+pub use properties::user_properties_fault;
 pub(super) use publish::{DeliveryProperties, write_properties as write_publish_properties};
 pub use reason_code::disconnect_code_from_client;
 

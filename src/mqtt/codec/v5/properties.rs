@@ -17,6 +17,17 @@ use crate::{ReasonCode, UserProperties};
 /// Limit on the memory of all User Properties in one list. Short ones take far more than their
 /// encoding.
 const USER_PROPERTIES_LEN_MAX: usize = 5 * 1024 * 1024;
+const USER_PROPERTIES_TOO_LARGE: &str =
+    "user properties are larger than 5 MiB, with 96 bytes added for each";
+
+/// The reason why a packet with these User Properties would be refused, if it would.
+pub fn user_properties_fault(list: &UserProperties) -> Option<&'static str> {
+    let bytes: usize = list
+        .iter()
+        .map(|(name, value)| PROPERTY_OVERHEAD_BYTES + name.len() + value.len())
+        .sum();
+    (bytes > USER_PROPERTIES_LEN_MAX).then_some(USER_PROPERTIES_TOO_LARGE)
+}
 
 /// Decodes the properties of one packet type.
 pub(super) trait ReadProperties: Default {
@@ -154,7 +165,7 @@ impl Values {
         if self.user_properties_len > USER_PROPERTIES_LEN_MAX {
             return Err(DecodeError::Code(
                 ReasonCode::PacketTooLarge,
-                "user properties are larger than 5 MiB, with 96 bytes added for each",
+                USER_PROPERTIES_TOO_LARGE,
             ));
         }
         list.push((name, value));

@@ -16,13 +16,12 @@ pub(super) fn read(reader: &mut Reader) -> Result<Subscribe, DecodeError> {
         subscription_identifier,
         user_properties,
     } = properties::read(reader)?;
-    let mut filters = Vec::new();
-    while !reader.is_empty() {
-        filters.push(SubscriptionRequest {
+    let filters = reader.filters(|reader| {
+        Ok(SubscriptionRequest {
             filter: reader.string()?,
             options: read_options(reader.u8()?)?,
-        });
-    }
+        })
+    })?;
     // [MQTT-3.8.3-2]
     if filters.is_empty() {
         return Err(DecodeError::Protocol("SUBSCRIBE without topic filter"));

@@ -12,10 +12,7 @@ use crate::property::id;
 pub(super) fn read(reader: &mut Reader) -> Result<Unsubscribe, DecodeError> {
     let packet_id = reader.packet_id()?;
     let UnsubscribeProperties { user_properties } = properties::read(reader)?;
-    let mut filters = Vec::new();
-    while !reader.is_empty() {
-        filters.push(reader.string()?);
-    }
+    let filters = reader.filters(Reader::string)?;
     // [MQTT-3.10.3-2]
     if filters.is_empty() {
         return Err(DecodeError::Protocol("UNSUBSCRIBE without topic filter"));

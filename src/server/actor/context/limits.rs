@@ -67,6 +67,13 @@ impl NodeLimits {
 }
 
 impl ServerContext {
+    /// The largest message that this node's memory allows, whatever `max-packet-size` says.
+    pub fn publish_bytes_max(&self) -> usize {
+        self.limits
+            .resources
+            .publish_bytes_max(self.settings.incomplete_bytes_max)
+    }
+
     /// Sets the memory budget and the other byte limits. The node's settings should come from
     /// [`crate::settings::node_within`] with the same value.
     #[must_use]

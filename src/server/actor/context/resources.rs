@@ -156,6 +156,12 @@ impl Resources {
     pub fn incomplete_packets_bytes(&self) -> usize {
         self.share(Share::IncompletePackets)
     }
+
+    /// The largest message that the memory allows. A lower limit on incomplete packets does not
+    /// lower it, because connectors and restores do not use that memory.
+    pub(crate) fn publish_bytes_max(&self, incomplete_bytes_max: usize) -> usize {
+        self.incomplete_packets_bytes().max(incomplete_bytes_max)
+    }
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! The settings for whose session a client may take, and how much one client may ask for.
 
+use crate::actor::context::ServerContext;
 use crate::config::{CustomSection, Rule, Section, View};
 
 const TOPIC_LEVELS_DEFAULT: u64 = 1_000;
@@ -17,6 +18,23 @@ impl ClientRules {
         Self {
             ownership: ownership.copied().unwrap_or_default(),
             limits: limits.copied().unwrap_or_default(),
+        }
+    }
+}
+
+impl ServerContext {
+    pub fn client_limits(&self) -> ClientLimits {
+        self.client_rules.get().copied().unwrap_or_default().limits
+    }
+
+    /// The reason why a client could not send this topic or topic filter, if it is too large.
+    pub fn topic_size_fault(&self, topic: &str) -> Option<&'static str> {
+        if topic.len() > usize::from(self.settings.session.max_topic_length) {
+            Some("it is longer than restrictions/max-topic-length")
+        } else if self.client_limits().has_too_many_levels(topic) {
+            Some("it has more levels than restrictions/per-client/max-topic-levels")
+        } else {
+            None
         }
     }
 }
@@ -74,7 +92,7 @@ impl ClientLimits {
     }
 
     /// `weight` is the sum of their `filter_weight`. A lowered limit still allows long filters.
-    pub(crate) fn allows_subscriptions(&self, count: usize, weight: usize) -> bool {
+    pub fn allows_subscriptions(&self, count: usize, weight: usize) -> bool {
         count as u64 <= self.subscriptions
             && weight as u64 <= self.subscriptions.max(SUBSCRIPTIONS_DEFAULT)
     }

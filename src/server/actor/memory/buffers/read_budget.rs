@@ -143,20 +143,24 @@ impl PartialPacket {
         let buffer = self.buffer.get_mut();
         let needed = buffer.bytes.len() + bytes.len();
         if needed > buffer.bytes.capacity() {
-            // Double the buffer, up to the packet's length.
-            let claimed = match codec::frame_of_any_version(&buffer.bytes, max_packet_size) {
-                Ok(Some(frame)) => frame.total_len(),
-                Ok(None) | Err(_) => 0,
+            let mut capacity = match codec::frame_of_any_version(&buffer.bytes, max_packet_size) {
+                Ok(Some(frame)) => frame.total_len().max(needed),
+                Ok(None) | Err(_) => needed,
             };
-            let capacity = needed.max(claimed.min(2 * buffer.bytes.len()));
+            // The sizes double up to the packet's length. So the old buffer and its copy together
+            // take no more memory than the new one will, and only that one is counted.
+            while capacity.div_ceil(2) >= needed && capacity > 1 {
+                capacity = capacity.div_ceil(2);
+            }
+            self.budget.release(buffer.counted);
             if !self.budget.take(capacity) {
+                self.budget.count(buffer.counted);
                 return false;
             }
+            buffer.counted = capacity;
             let mut larger = BytesMut::with_capacity(capacity);
             larger.extend_from_slice(&buffer.bytes);
             buffer.bytes = larger;
-            self.budget
-                .release(std::mem::replace(&mut buffer.counted, capacity));
         }
         buffer.bytes.extend_from_slice(bytes);
         true
@@ -242,6 +246,16 @@ mod tests {
             assert_eq!(partial.take(packet.len()), packet);
             partial.free_if_empty();
             assert_eq!(budget.used(), 0);
+        }
+    }
+
+    #[test]
+    fn a_packet_as_large_as_the_budget_fits() {
+        for len in [70_000, 700_000, 1 << 20] {
+            let packet = publish_of(len);
+            let budget = Arc::new(ReadBudget::new(packet.len()));
+            let mut partial = PartialPacket::new(budget);
+            assert!(packet.chunks(4096).all(|some| partial.append(some, MAX)));
         }
     }
 
