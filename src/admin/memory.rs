@@ -9,7 +9,7 @@ use troupemq_server::actor::memory::charge::{Cost, Lack, SAMPLE_INTERVAL};
 use troupemq_server::actor::memory::state::disk_budget::StoredCharge;
 use troupemq_server::actor::memory::state::{MemoryStatus, Need};
 
-const WAIT_MAX: Duration = Duration::from_secs(15);
+pub(crate) const WAIT_MAX: Duration = Duration::from_secs(15);
 
 /// Like `ServerContext::charge`. A bulk job can spend this node's share of the memory between two
 /// samples, so it waits while the cluster has room.

@@ -141,11 +141,41 @@ async fn a_restore_names_the_users_that_it_brings_back_or_leaves_them_out() {
     assert!(!restore(&["--without-access"]).contains("users"));
     assert_eq!(connack(node.mqtt(), &login("car")).await, NotAuthorized);
     let printed = restore(&[]);
+    assert!(printed.contains("--with-access brings back"), "{printed}");
+    assert_eq!(connack(node.mqtt(), &login("car")).await, NotAuthorized);
+    let printed = restore(&["--with-access"]);
     assert!(
         printed.ends_with("or had deleted (1):\n  car\n"),
         "{printed}"
     );
     assert_eq!(connack(node.mqtt(), &login("car")).await, Success);
+}
+
+#[tokio::test]
+async fn an_uploaded_backup_of_the_same_cluster_brings_no_permission_back() {
+    let _permit = acquire(Weight::Node);
+    let (node, api) = node(|_| {});
+    put_role(&api, "all", &["#"]).await;
+    put_role(&api, "deleted", &["#"]).await;
+    put_user(&api, "car", "all").await;
+    let device = login("car").persistent();
+    Client::subscribed(node.mqtt(), &device, &["secret"])
+        .await
+        .disconnect()
+        .await;
+    let file = backups::download(&node, &backups::create(&node));
+    put_role(&api, "all", &["public"]).await;
+    assert_eq!(api.delete("access/roles/deleted").await.0, 204);
+    assert_eq!(api.delete("mqtt/clients/car").await.0, 204);
+
+    let restored = backups::restore(&node, &backups::upload(&node, &file));
+    assert_eq!(restored["accessWithheld"], true, "{restored}");
+    assert_eq!(api.texts("access/roles", "id").await, ["all"]);
+    let mut car = Client::connect(node.mqtt(), &device).await;
+    assert!(car.session_present());
+    let message = json!({"topic": "secret", "qos": 1});
+    assert_eq!(api.post("mqtt/publish", &message).await.0, 200);
+    car.nothing().await;
 }
 
 #[tokio::test]

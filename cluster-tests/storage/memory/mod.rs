@@ -12,6 +12,7 @@ mod cluster_return;
 mod cluster_short_node;
 mod cluster_uploads;
 mod downloads;
+mod large_input;
 mod mark;
 mod operator;
 mod prices;

@@ -4,6 +4,7 @@ use std::io;
 
 use troupemq_cluster::SubmitError;
 use troupemq_core::replica::state::RecordError;
+use troupemq_storage::RequiredRelease;
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum BackupError {
@@ -13,6 +14,21 @@ pub(super) enum BackupError {
         "the backup has format version {found}, and this release reads version {known}; use the release that made it, or a later one"
     )]
     OtherVersion { found: u16, known: u16 },
+    #[error(
+        "the backup has cluster version {}, which is too new for this release; restore it with release {} or a later one",
+        .0.cluster_version, .0.release
+    )]
+    Newer(RequiredRelease),
+    #[error(
+        "the backup has a message of {item_mib} MiB, and this node takes at most {max_mib} MiB; give the nodes at least {needed_mib} MiB of memory each, and a memory-budget of three quarters of that if one is set"
+    )]
+    TooLarge {
+        item_mib: u64,
+        max_mib: u64,
+        needed_mib: u64,
+    },
+    #[error("a message of the backup needs {0} MiB of free memory; give the nodes more memory")]
+    NoFreeMemory(u64),
     #[error(
         "the backup is damaged: its end is missing or has extra bytes; copy or download it again"
     )]
@@ -62,6 +78,7 @@ impl BackupError {
             self,
             Self::NotABackup(_)
                 | Self::OtherVersion { .. }
+                | Self::Newer(_)
                 | Self::Incomplete
                 | Self::Checksum
                 | Self::Damaged { .. }

@@ -11,9 +11,10 @@ use troupemq_core::replica::{OutboxEvent, ShardId, Target};
 use troupemq_mqtt::{Message, Origin, QoS};
 use troupemq_server::actor::ServerContext;
 use troupemq_server::actor::publish::{self, session_target};
+use troupemq_storage::RequiredRelease;
 
 use super::error::BackupError;
-use super::file::{Summary, Writer};
+use super::file::{self, Summary, Writer};
 use super::job::{Job, Retries};
 use super::model::BackupPhase;
 use super::skews::Skews;
@@ -74,7 +75,11 @@ pub(super) fn run(
     for position in readers.finish() {
         writer.write(&positions::to_item(&position)?)?;
     }
-    Ok(writer.finish()?)
+    let origin = file::Origin {
+        cluster_id: job.cluster.status().cluster_id,
+        requires: RequiredRelease::of(job.cluster.cluster_version()),
+    };
+    Ok(writer.finish(&origin)?)
 }
 
 /// Returns `None` if the replicas were too far apart at that moment.

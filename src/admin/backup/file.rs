@@ -5,6 +5,9 @@
 //! | header | `MAGIC`, the format version (u16), the time of creation (u64, ms since the epoch) |
 //! | frames | Each has its `Part` (u8), its length (u32) and an encoded `Item` |
 //! | trailer | The counts (7 × u64), the SHA-256 of everything before it, `END` |
+//!
+//! Since release 0.7.0, the last frame has the backup's `Origin`. It is a shared payload to which no
+//! item refers, so earlier releases ignore it. Their own files never end with such an item.
 
 use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Read, Write};
@@ -12,7 +15,9 @@ use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
 use aws_lc_rs::digest::{Context, SHA256};
-use troupemq_core::replica::backup::{Counts, Item, Part};
+use serde::{Deserialize, Serialize};
+use troupemq_core::replica::backup::{Counts, Item, Part, Shared};
+use troupemq_storage::RequiredRelease;
 
 use super::error::BackupError;
 
@@ -26,6 +31,7 @@ const DIGEST_BYTES: u64 = 32;
 pub(super) const TRAILER_BYTES: u64 = COUNTS_BYTES + DIGEST_BYTES + END.len() as u64;
 /// The largest MQTT packet, with room for the item's other fields.
 const FRAME_BYTES_MAX: u32 = 257 * 1024 * 1024;
+const ORIGIN_BYTES_MAX: u32 = 4096;
 const BUFFER_BYTES: usize = 256 * 1024;
 
 /// What the header and the trailer say.
@@ -34,6 +40,22 @@ pub(super) struct Summary {
     pub created_at_ms: u64,
     pub bytes: u64,
     pub counts: Counts,
+}
+
+/// The cluster that made a backup. The JSON of this type is a data format.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Origin {
+    pub cluster_id: Option<String>,
+    pub requires: Option<RequiredRelease>,
+}
+
+/// What is known of a file with a correct checksum, before any item is decoded.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Outline {
+    /// Empty for the backup of an earlier release.
+    pub origin: Origin,
+    pub largest_item_bytes: u32,
 }
 
 /// Writes a backup file.
@@ -83,8 +105,10 @@ impl Writer {
         self.summary.bytes
     }
 
-    /// Writes the trailer and flushes the file to disk.
-    pub(super) fn finish(mut self) -> io::Result<Summary> {
+    /// Writes the origin and the trailer, and flushes the file to disk.
+    pub(super) fn finish(mut self, origin: &Origin) -> io::Result<Summary> {
+        let json = serde_json::to_vec(origin)?;
+        self.write(&Item::Shared(Shared::Payload(json.into())))?;
         let Counts {
             sessions,
             subscriptions,
@@ -169,11 +193,21 @@ pub(super) struct Archive {
     digest: [u8; 32],
 }
 
-/// The position of an encoded item.
+/// The position and part of an encoded item.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Frame {
     offset: u64,
     pub length: u32,
+    part: u8,
+}
+
+impl Frame {
+    fn damaged(self, what: &'static str) -> BackupError {
+        BackupError::Damaged {
+            offset: self.offset,
+            what,
+        }
+    }
 }
 
 impl Archive {
@@ -250,13 +284,46 @@ impl Archive {
         Ok(())
     }
 
-    /// Checks the checksum and then every item. Returns the frames of the shared content, by
-    /// number.
+    /// Checks the checksum and then every item, whatever memory that takes.
     pub(super) fn verify(
         &self,
         mut progress: impl FnMut(f64) -> Result<(), BackupError>,
     ) -> Result<Vec<Frame>, BackupError> {
+        self.outline(&mut progress)?;
+        self.verify_items(progress)
+    }
+
+    /// The first half of `verify`, which takes little memory. Refuses the backup of a newer cluster
+    /// version.
+    pub(super) fn outline(
+        &self,
+        mut progress: impl FnMut(f64) -> Result<(), BackupError>,
+    ) -> Result<Outline, BackupError> {
         self.verify_checksum(|done| progress(done / 2.0))?;
+        let mut outline = Outline::default();
+        let mut items = self.items(None);
+        let mut last = None;
+        while let Some(frame) = items.next_frame()? {
+            outline.largest_item_bytes = outline.largest_item_bytes.max(frame.length);
+            last = Some(frame);
+        }
+        let is_origin = |it: &Frame| it.part == Part::Shared as u8 && it.length <= ORIGIN_BYTES_MAX;
+        if let Some(frame) = last.filter(is_origin)
+            && let Item::Shared(Shared::Payload(json)) = self.item_at(frame)?
+        {
+            outline.origin = serde_json::from_slice(&json).unwrap_or_default();
+        }
+        match &outline.origin.requires {
+            Some(required) if required.is_newer() => Err(BackupError::Newer(required.clone())),
+            _ => Ok(outline),
+        }
+    }
+
+    /// The second half of `verify`. Returns the frames of the shared content, by number.
+    pub(super) fn verify_items(
+        &self,
+        mut progress: impl FnMut(f64) -> Result<(), BackupError>,
+    ) -> Result<Vec<Frame>, BackupError> {
         let mut shared = Vec::new();
         let mut counts = Counts::default();
         let mut items = self.items(None);
@@ -265,10 +332,7 @@ impl Archive {
                 .reference()
                 .is_some_and(|number| number >= shared.len() as u64)
             {
-                return Err(BackupError::Damaged {
-                    offset: frame.offset,
-                    what: "its payload is missing",
-                });
+                return Err(frame.damaged("its payload is missing"));
             }
             if item.part() == Part::Shared {
                 shared.push(frame);
@@ -299,6 +363,7 @@ impl Archive {
             part,
             offset: HEADER_BYTES,
             end: self.summary.bytes - TRAILER_BYTES,
+            unread_bytes: 0,
             buffer: Vec::new(),
         }
     }
@@ -306,10 +371,7 @@ impl Archive {
     pub(super) fn item_at(&self, frame: Frame) -> Result<Item, BackupError> {
         let mut bytes = vec![0; frame.length as usize];
         self.file.read_exact_at(&mut bytes, frame.offset)?;
-        Item::decode(&bytes).map_err(|what| BackupError::Damaged {
-            offset: frame.offset,
-            what,
-        })
+        Item::decode(&bytes).map_err(|what| frame.damaged(what))
     }
 
     fn fraction(&self, offset: u64) -> f64 {
@@ -323,44 +385,57 @@ pub(super) struct Items<'a> {
     part: Option<Part>,
     offset: u64,
     end: u64,
+    /// The length of the last frame, unless it was read.
+    unread_bytes: u32,
     buffer: Vec<u8>,
 }
 
 impl Items<'_> {
     pub(super) fn next_item(&mut self) -> Result<Option<(Frame, Item)>, BackupError> {
+        let Some(frame) = self.next_frame()? else {
+            return Ok(None);
+        };
+        Ok(Some((frame, self.read(frame)?)))
+    }
+
+    /// Finds the next item without reading it.
+    pub(super) fn next_frame(&mut self) -> Result<Option<Frame>, BackupError> {
         while self.offset < self.end {
+            self.reader.seek_relative(i64::from(self.unread_bytes))?;
             let mut head = [0; 5];
             self.reader.read_exact(&mut head)?;
             let [part, length @ ..] = head;
             let frame = Frame {
                 offset: self.offset + FRAME_HEAD_BYTES,
                 length: u32::from_be_bytes(length),
-            };
-            let damaged = |what| BackupError::Damaged {
-                offset: frame.offset,
-                what,
+                part,
             };
             self.offset = frame.offset + u64::from(frame.length);
+            self.unread_bytes = frame.length;
             if frame.length > FRAME_BYTES_MAX || self.offset > self.end {
-                return Err(damaged("it is too long"));
+                return Err(frame.damaged("it is too long"));
             }
-            if self.part.is_some_and(|wanted| wanted as u8 != part) {
-                self.reader.seek_relative(i64::from(frame.length))?;
-                continue;
+            if self.part.is_none_or(|wanted| wanted as u8 == part) {
+                return Ok(Some(frame));
             }
-            self.buffer.resize(frame.length as usize, 0);
-            self.reader.read_exact(&mut self.buffer)?;
-            let item = Item::decode(&self.buffer).map_err(damaged)?;
-            if self.buffer.len() > BUFFER_BYTES {
-                self.buffer = Vec::new();
-            }
-            return if item.part() as u8 == part {
-                Ok(Some((frame, item)))
-            } else {
-                Err(damaged("it is in the wrong part"))
-            };
         }
         Ok(None)
+    }
+
+    /// Reads the item that `next_frame` has just found.
+    pub(super) fn read(&mut self, frame: Frame) -> Result<Item, BackupError> {
+        self.buffer.resize(frame.length as usize, 0);
+        self.reader.read_exact(&mut self.buffer)?;
+        self.unread_bytes = 0;
+        let item = Item::decode(&self.buffer).map_err(|what| frame.damaged(what))?;
+        if self.buffer.len() > BUFFER_BYTES {
+            self.buffer = Vec::new();
+        }
+        if item.part() as u8 == frame.part {
+            Ok(item)
+        } else {
+            Err(frame.damaged("it is in the wrong part"))
+        }
     }
 }
 

@@ -1,6 +1,6 @@
 use bytes::Bytes;
-use troupemq_core::replica::backup::{Held, Shared};
-use troupemq_mqtt::{Message, Origin, QoS};
+use troupemq_core::replica::backup::Held;
+use troupemq_mqtt::{Message, QoS};
 
 use super::*;
 
@@ -17,7 +17,7 @@ fn retained(shared: Option<u64>) -> Item {
         user_properties: Vec::new(),
         message_expiry_interval: None,
         received_at_ms: 5,
-        origin: Origin::Client("c".into()),
+        origin: troupemq_mqtt::Origin::Client("c".into()),
     });
     Item::Retained(Held { message, shared })
 }
@@ -34,10 +34,14 @@ fn items() -> Vec<Item> {
 }
 
 fn encoded(items: &[Item]) -> Vec<u8> {
+    encoded_by(items, &Origin::default())
+}
+
+fn encoded_by(items: &[Item], origin: &Origin) -> Vec<u8> {
     let file = tempfile::NamedTempFile::new().unwrap();
     let mut writer = Writer::new(file.reopen().unwrap(), 1_000).unwrap();
     items.iter().for_each(|item| writer.write(item).unwrap());
-    let summary = writer.finish().unwrap();
+    let summary = writer.finish(origin).unwrap();
     let bytes = std::fs::read(file.path()).unwrap();
     assert_eq!(summary.bytes, bytes.len() as u64);
     bytes
@@ -57,7 +61,7 @@ fn items_are_read_back_whole_by_part_and_by_number() {
         let mut items = archive.items(part);
         std::iter::from_fn(|| items.next_item().unwrap().map(|(_, item)| item)).collect::<Vec<_>>()
     };
-    assert_eq!(read(None), items());
+    assert_eq!(read(None)[..3], items());
     assert_eq!(read(Some(Part::OtherMessages)), [retained(Some(0))]);
     assert_eq!(archive.item_at(shared[0]).unwrap(), items()[0]);
     assert_eq!(
@@ -115,4 +119,29 @@ fn the_error_names_the_cause() {
         let error = verified(&file).unwrap_err().to_string();
         assert!(error.contains(expected), "{error}");
     }
+}
+
+#[test]
+fn the_origin_keeps_its_format_and_a_newer_one_names_its_release() {
+    let mut origin = Origin {
+        cluster_id: Some("c1".into()),
+        requires: RequiredRelease::of(12),
+    };
+    let bytes = encoded_by(&items(), &origin);
+    let json = br#"{"cluster_id":"c1","requires":{"cluster_version":12,"release":"0.7.0"}}"#;
+    assert!(bytes[..bytes.len() - usize::try_from(TRAILER_BYTES).unwrap()].ends_with(json));
+    let (archive, _) = verified(&bytes).unwrap();
+    assert_eq!(archive.outline(|_| Ok(())).unwrap().origin, origin);
+
+    origin.requires = Some(RequiredRelease {
+        cluster_version: 99,
+        release: "9.1.0".into(),
+    });
+    // This release would call the item damaged.
+    let error = verified(&encoded_by(&[retained(Some(7))], &origin)).unwrap_err();
+    let text = error.to_string();
+    assert!(
+        error.is_bad_file() && text.contains("release 9.1.0") && !text.contains("damaged"),
+        "{text}"
+    );
 }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use futures_util::{Stream, stream};
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 use troupemq_core::replica::backup::{Counts, Item, Part, Shared};
@@ -55,11 +56,9 @@ impl Source for &[Item] {
         counts.total()
     }
 
-    fn items(&self, part: Part) -> impl Iterator<Item = Result<Item, BackupError>> {
-        self.iter()
-            .filter(move |item| item.part() == part)
-            .cloned()
-            .map(Ok)
+    fn items(&self, part: Part) -> impl Stream<Item = Result<Item, BackupError>> {
+        let of_part = self.iter().filter(move |item| item.part() == part);
+        stream::iter(of_part.cloned().map(Ok))
     }
 
     fn shared(&self, number: u64) -> Result<Shared, BackupError> {

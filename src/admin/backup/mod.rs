@@ -15,6 +15,7 @@ pub mod fuzz;
 #[doc(hidden)]
 pub mod in_memory;
 mod job;
+mod large_items;
 pub mod model;
 mod positions;
 mod queued;

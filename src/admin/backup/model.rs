@@ -38,6 +38,9 @@ pub struct Backup {
     /// The users that the cluster did not have before the last restore. That includes users that were deleted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restored_users: Option<RestoredUsers>,
+    /// The last restore has left out the users, roles, revoked certificates and bans, because this cluster made the backup.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub access_withheld: bool,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

@@ -35,6 +35,8 @@ pub(super) struct RestoreRecord {
     pub left_out: Vec<LeftOut>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restored_users: Option<RestoredUsers>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub access_withheld: bool,
 }
 
 impl RestoreRecord {

@@ -24,6 +24,8 @@ pub(super) struct Report {
     pub restored: Counts,
     pub skipped: Counts,
     pub restored_users: Option<RestoredUsers>,
+    /// See `Backup::access_withheld`.
+    pub access_withheld: bool,
     restored_access: u64,
     skipped_access: u64,
     /// Only the kinds that a backup counts.

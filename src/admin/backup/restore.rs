@@ -5,10 +5,12 @@
 //! item, so a restore that was interrupted can be run again.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
 use std::sync::Arc;
 
 use bytestring::ByteString;
 use futures_util::future::join_all;
+use futures_util::{Stream, StreamExt};
 use troupemq_cluster::SubmitError;
 use troupemq_cluster::clock::wall_ms;
 use troupemq_core::replica::backup::{
@@ -44,7 +46,7 @@ pub(super) trait Source {
     /// The number of items that a backup counts.
     fn total(&self) -> u64;
 
-    fn items(&self, part: Part) -> impl Iterator<Item = Result<Item, BackupError>>;
+    fn items(&self, part: Part) -> impl Stream<Item = Result<Item, BackupError>>;
 
     /// The `Item::Shared` with this number.
     fn shared(&self, number: u64) -> Result<Shared, BackupError>;
@@ -166,7 +168,8 @@ impl<S: Source> Restorer<'_, S> {
     async fn restore_part(&mut self, part: Part) -> Result<(), BackupError> {
         let job = self.job;
         let source = self.source;
-        for item in source.items(part) {
+        let mut items = pin!(source.items(part));
+        while let Some(item) = items.next().await {
             self.restore(item?).await?;
             if self.channels.is_full() {
                 self.channels.flush(job).await?;

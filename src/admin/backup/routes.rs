@@ -69,7 +69,7 @@ struct BackupList {
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 struct RestoreQuery {
-    /// `false` leaves out users, roles, revoked certificates and bans.
+    /// Whether to restore users, roles, revoked certificates and bans. By default, only the backup of another cluster brings them.
     access: Option<bool>,
 }
 
@@ -158,9 +158,7 @@ async fn restore_backup(
     query: Params<RestoreQuery>,
 ) -> Result<Json<BackupResponse>, ApiError> {
     Ok(Json(BackupResponse {
-        backup: backups
-            .restore(checked(&id)?, query.access.unwrap_or(true))
-            .await?,
+        backup: backups.restore(checked(&id)?, query.access).await?,
     }))
 }
 

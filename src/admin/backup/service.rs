@@ -27,7 +27,7 @@ use super::job::{Job, Status};
 use super::model::{Backup, BackupCounts, BackupPhase, BackupProgress, BackupState};
 use super::record::{Records, RestoreRecord};
 use super::source::VerifiedFile;
-use super::{access, export, restore};
+use super::{access, export, large_items, restore};
 use crate::rest::ApiError;
 use crate::rest::model::Timestamp;
 
@@ -45,7 +45,12 @@ enum Request {
     /// Response: `Listing`.
     List,
     /// Response: `Result<Backup, ApiError>`.
-    Restore { id: String },
+    Restore {
+        id: String,
+        /// Also in the cluster that made the backup. An earlier release always does that.
+        #[serde(default)]
+        with_access: bool,
+    },
     /// Like `Restore`, without users, roles, revocations and bans. An earlier release would ignore
     /// a further field.
     RestoreWithoutAccess { id: String },
@@ -278,18 +283,19 @@ impl Backups {
         Ok(())
     }
 
-    pub(super) async fn restore(&self, id: &str, with_access: bool) -> Result<Backup, ApiError> {
+    /// Unless `access` decides, users, roles, revocations and bans are restored only into another
+    /// cluster than the one that made the backup.
+    pub(super) async fn restore(&self, id: &str, access: Option<bool>) -> Result<Backup, ApiError> {
         let node = self.find(id).await?.0;
         let id = id.to_owned();
-        self.ask(
-            node,
-            &if with_access {
-                Request::Restore { id }
-            } else {
-                Request::RestoreWithoutAccess { id }
+        let request = match access {
+            Some(false) => Request::RestoreWithoutAccess { id },
+            Some(true) | None => Request::Restore {
+                id,
+                with_access: access.is_some(),
             },
-        )
-        .await
+        };
+        self.ask(node, &request).await
     }
 
     pub(super) async fn delete(&self, id: &str) -> Result<(), ApiError> {
@@ -323,11 +329,14 @@ impl Backups {
         file: std::fs::File,
         partial: Partial,
     ) -> Result<Backup, ApiError> {
-        let verified = self.blocking(move |_| {
+        let outlined = self.blocking(move |_| {
             file.sync_all()?;
             let archive = Archive::open(file)?;
-            archive.verify(|_| Ok(())).map(|_| archive)
+            Ok((archive.outline(|_| Ok(()))?, archive))
         });
+        let (outline, archive) = outlined.await?;
+        large_items::admit(self.context.node(), outline.largest_item_bytes).await?;
+        let verified = self.blocking(move |_| archive.verify_items(|_| Ok(())).map(|_| archive));
         let archive = verified.await?;
         let _naming = self.naming.lock().await;
         let id = self
@@ -360,9 +369,11 @@ impl Backups {
             Request::List => {
                 serde_json::to_vec(&self.blocking(|backups| Ok(backups.list())).await?)
             }
-            Request::Restore { id } => serde_json::to_vec(&self.restore_here(id, true).await),
+            Request::Restore { id, with_access } => {
+                serde_json::to_vec(&self.restore_here(id, with_access.then_some(true)).await)
+            }
             Request::RestoreWithoutAccess { id } => {
-                serde_json::to_vec(&self.restore_here(id, false).await)
+                serde_json::to_vec(&self.restore_here(id, Some(false)).await)
             }
             Request::Delete { id } => serde_json::to_vec(
                 &self
@@ -385,7 +396,7 @@ impl Backups {
     async fn restore_here(
         self: &Arc<Self>,
         id: String,
-        with_access: bool,
+        access: Option<bool>,
     ) -> Result<Backup, ApiError> {
         let (claim, survey) = self.claim().await?;
         let name = id.clone();
@@ -416,7 +427,7 @@ impl Backups {
             })
             .await?;
         let work = move |backups: &Self, job: &Job| {
-            backups.restore_and_record(job, &name, &archive, record, with_access)
+            backups.restore_and_record(job, &name, &archive, record, access)
         };
         self.run(claim, id, BackupState::RestoreInProgress, work)
             .await
@@ -429,9 +440,15 @@ impl Backups {
         id: &str,
         archive: &Archive,
         mut record: RestoreRecord,
-        with_access: bool,
+        access: Option<bool>,
     ) -> Result<(), BackupError> {
         let ended = VerifiedFile::new(job, archive).and_then(|file| {
+            let is_own =
+                file.origin.cluster_id.is_some() && file.origin.cluster_id == self.cluster_id();
+            let with_access = access.unwrap_or(!is_own);
+            if access.is_none() && is_own {
+                job.status.lock().report.access_withheld = access::count(archive)? > 0;
+            }
             job.block_on(restore::run(job, &file, record.has_finished, with_access))?
         });
         let (has_begun, report) = {
@@ -452,6 +469,7 @@ impl Backups {
         (record.restored, record.skipped) = has_begun.then(|| report.counts()).unzip();
         record.left_out = report.left_out();
         record.restored_users.clone_from(&report.restored_users);
+        record.access_withheld = report.access_withheld;
         for group in &record.left_out {
             tracing::warn!(
                 id,
@@ -649,6 +667,7 @@ impl Backups {
             skipped: None,
             left_out: Vec::new(),
             restored_users: None,
+            access_withheld: false,
         };
         if let Some(activity) = self.activities.lock().get(id) {
             let status = activity.status.lock();
@@ -662,6 +681,7 @@ impl Backups {
             if status.phase == BackupPhase::Restoring {
                 (backup.restored, backup.skipped) = Some(status.report.counts()).unzip();
                 backup.left_out = status.report.left_out();
+                backup.access_withheld = status.report.access_withheld;
                 backup
                     .restored_users
                     .clone_from(&status.report.restored_users);
@@ -706,6 +726,7 @@ impl Backups {
                     backup.restored = record.restored;
                     backup.skipped = record.skipped;
                     backup.restored_users = record.restored_users;
+                    backup.access_withheld = record.access_withheld;
                 }
             }
             Err(BackupError::Io(error)) if error.kind() == io::ErrorKind::NotFound => {
@@ -779,7 +800,10 @@ impl From<BackupError> for ApiError {
     fn from(error: BackupError) -> Self {
         match error {
             error if error.is_bad_file() => Self::invalid(error),
-            BackupError::DiskFull(_) | BackupError::NoSpace => Self::too_large(error),
+            BackupError::DiskFull(_)
+            | BackupError::NoSpace
+            | BackupError::TooLarge { .. }
+            | BackupError::NoFreeMemory(_) => Self::too_large(error),
             error => Self::internal(error),
         }
     }

@@ -3,11 +3,13 @@
 use std::cell::RefCell;
 use std::collections::HashMap;
 
+use futures_util::{Stream, stream};
 use troupemq_core::replica::backup::{Item, Part, Shared};
 
 use super::error::BackupError;
-use super::file::{Archive, Frame};
+use super::file::{Archive, Frame, Items, Origin};
 use super::job::Job;
+use super::large_items;
 use super::model::BackupPhase;
 use super::restore::Source;
 
@@ -15,20 +17,48 @@ use super::restore::Source;
 const CACHED_BYTES_MAX: u64 = 16 * 1024 * 1024;
 
 pub(super) struct VerifiedFile<'a> {
+    job: &'a Job,
     archive: &'a Archive,
+    pub origin: Origin,
     shared: Vec<Frame>,
     /// Shared content by number, and its size.
     cache: RefCell<(HashMap<u64, Shared>, u64)>,
 }
 
 impl<'a> VerifiedFile<'a> {
-    pub(super) fn new(job: &Job, archive: &'a Archive) -> Result<Self, BackupError> {
-        let shared = archive.verify(|fraction| job.advance(BackupPhase::Verifying, fraction))?;
+    pub(super) fn new(job: &'a Job, archive: &'a Archive) -> Result<Self, BackupError> {
+        let progress = |fraction| job.advance(BackupPhase::Verifying, fraction);
+        let outline = archive.outline(progress)?;
+        job.block_on(large_items::admit(&job.node, outline.largest_item_bytes))??;
         Ok(Self {
+            job,
             archive,
-            shared,
+            origin: outline.origin,
+            shared: archive.verify_items(progress)?,
             cache: RefCell::default(),
         })
+    }
+
+    /// Reads the next item when there is memory for it, and for the content that it refers to.
+    async fn next(&self, items: &mut Items<'_>) -> Result<Option<Item>, BackupError> {
+        let Some(frame) = items.next_frame()? else {
+            return Ok(None);
+        };
+        large_items::admit(&self.job.node, frame.length).await?;
+        let item = items.read(frame)?;
+        let is_cached = |number: &u64| self.cache.borrow().0.contains_key(number);
+        if let Some(number) = item.reference().filter(|number| !is_cached(number)) {
+            large_items::admit(&self.job.node, self.shared_frame(number)?.length).await?;
+        }
+        Ok(Some(item))
+    }
+
+    fn shared_frame(&self, number: u64) -> Result<Frame, BackupError> {
+        usize::try_from(number)
+            .ok()
+            .and_then(|number| self.shared.get(number))
+            .copied()
+            .ok_or(BackupError::Checksum)
     }
 }
 
@@ -37,13 +67,11 @@ impl Source for VerifiedFile<'_> {
         self.archive.summary.counts.total()
     }
 
-    fn items(&self, part: Part) -> impl Iterator<Item = Result<Item, BackupError>> {
-        let mut items = self.archive.items(Some(part));
-        std::iter::from_fn(move || {
-            items
-                .next_item()
-                .map(|next| next.map(|(_, item)| item))
-                .transpose()
+    fn items(&self, part: Part) -> impl Stream<Item = Result<Item, BackupError>> {
+        let items = self.archive.items(Some(part));
+        stream::try_unfold(items, move |mut items| async move {
+            let next = self.next(&mut items).await;
+            next.map(|item| item.map(|item| (item, items)))
         })
     }
 
@@ -52,11 +80,7 @@ impl Source for VerifiedFile<'_> {
         if let Some(shared) = cache.get(&number) {
             return Ok(shared.clone());
         }
-        let frame = usize::try_from(number)
-            .ok()
-            .and_then(|number| self.shared.get(number))
-            .copied()
-            .ok_or(BackupError::Checksum)?;
+        let frame = self.shared_frame(number)?;
         *cached_bytes += u64::from(frame.length);
         if *cached_bytes > CACHED_BYTES_MAX {
             cache.clear();

@@ -99,12 +99,14 @@ async function restoreDeletedUser() {
   await confirm("Delete", main.getByRole("row", { name: "bus-1" }));
   await open("Backups");
   await button("Restore").click();
-  await dialog.getByLabel("Leave out users").check();
   await inspect("dialog-restore");
   await button("Restore", dialog).click();
   await sees("Restore completed");
+  await sees("because this cluster made the backup");
   assert.doesNotMatch(await main.innerText(), /bus-1/);
-  await confirm("Restore");
+  await button("Restore").click();
+  await dialog.getByLabel("Restore them in any case").check();
+  await button("Restore", dialog).click();
   await sees("Added 1 user that the cluster did not have, or had deleted: bus-1");
   await inspect("restored-users");
 }

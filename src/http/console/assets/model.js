@@ -96,7 +96,7 @@
 /**
  * @typedef {{id: string, createdAt: string, state: string, node: string, bytes?: number, failReason?: string,
  *   progress?: {phase: string, percent: number}, contents?: Contents, restored?: Contents, skipped?: Contents,
- *   leftOut?: LeftOut[], restoredUsers?: {count: number, names: string[]}}} Backup
+ *   leftOut?: LeftOut[], restoredUsers?: {count: number, names: string[]}, accessWithheld?: boolean}} Backup
  */
 /**
  * @typedef {{name: string, kind: string, node: string, state: string, since: string, backlog: number, backlogBytes: number,

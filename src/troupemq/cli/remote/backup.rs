@@ -47,8 +47,12 @@ enum BackupCommand {
         /// A backup file on this machine, or the id of a backup that a node holds
         #[arg(value_name = "FILE_OR_ID")]
         backup: PathBuf,
-        /// Leave out users, roles, revoked certificates and bans, so that no deleted user comes
-        /// back
+        /// Bring back deleted users, roles, revoked certificates and bans, also if this cluster
+        /// made the backup
+        #[arg(long, conflicts_with = "without_access")]
+        with_access: bool,
+        /// Leave out users, roles, revoked certificates and bans, also if another cluster made the
+        /// backup
         #[arg(long)]
         without_access: bool,
     },
@@ -93,6 +97,8 @@ struct Backup {
     #[serde(default)]
     left_out: Vec<LeftOut>,
     restored_users: Option<RestoredUsers>,
+    #[serde(default)]
+    access_withheld: bool,
 }
 
 #[derive(Debug, Deserialize)]
@@ -167,8 +173,12 @@ pub(super) fn run(arguments: &BackupArgs) -> Result<(), Error> {
         BackupCommand::List => list(&api, json),
         BackupCommand::Restore {
             backup,
+            with_access,
             without_access,
-        } => restore(&api, backup, *without_access, json),
+        } => {
+            let access = (*with_access || *without_access).then_some(*with_access);
+            restore(&api, backup, access, json)
+        }
         BackupCommand::Download { id, output } => {
             Download::prepare_backup(output)?.save(&api, &file_of(id)?, json)
         }
@@ -254,7 +264,7 @@ fn list(api: &Api, json: bool) -> Result<(), Error> {
     })
 }
 
-fn restore(api: &Api, source: &Path, without_access: bool, json: bool) -> Result<(), Error> {
+fn restore(api: &Api, source: &Path, access: Option<bool>, json: bool) -> Result<(), Error> {
     let neither = || {
         Error::Failed(format!(
             "{} is neither a file nor a backup; see `troupemq backup list`",
@@ -267,7 +277,7 @@ fn restore(api: &Api, source: &Path, without_access: bool, json: bool) -> Result
         source.to_str().ok_or_else(neither)?.to_owned()
     };
     let path = format!("management/backups/{}", segment(&id)?);
-    let query = [("access", without_access.then_some(false))];
+    let query = [("access", access)];
     let started = api
         .json(api.request(Method::POST, &path).query(&query))
         .map_err(|error| match error {
@@ -322,6 +332,13 @@ fn describe_restore(backup: &Backup) -> String {
         .as_ref()
         .filter(|skipped| **skipped != Contents::default());
     lines.extend(skipped.map(|skipped| format!("already present or expired: {skipped}")));
+    if backup.access_withheld {
+        lines.push(
+            "users, roles, revocations and bans stay as they are, because this cluster made the backup; \
+             --with-access brings back those that were deleted"
+                .to_owned(),
+        );
+    }
     if let Some(RestoredUsers { count, names }) = &backup.restored_users {
         lines.push(format!(
             "added users that the cluster did not have, or had deleted ({count}):"

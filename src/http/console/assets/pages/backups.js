@@ -67,16 +67,18 @@ export default function backups(context) {
         h(
           "p",
           {},
-          "Users that were deleted since the backup can log in again, unless you leave them out.",
+          "Users, roles, revoked certificates and bans are restored only from the backup of another cluster, or of a release before 0.7.0.",
         ),
-        field("Leave out users, roles, revoked certificates and bans", "withoutAccess", {
+        field("Restore them in any case, so that deleted users can log in again", "withAccess", {
           type: "checkbox",
         }),
+        field("Leave them out in any case", "withoutAccess", { type: "checkbox" }),
       ],
-      run: (_, data) =>
-        api
-          .send("POST", path, { query: { access: data.has("withoutAccess") ? "false" : null } })
-          .then(() => `Restoring ${id}.`),
+      run: (_, data) => {
+        const asked = data.has("withAccess") ? "true" : null;
+        const access = data.has("withoutAccess") ? "false" : asked;
+        return api.send("POST", path, { query: { access } }).then(() => `Restoring ${id}.`);
+      },
       then,
     });
     const remove = action(context, {
@@ -171,7 +173,8 @@ function state({ state, progress, leftOut }) {
 }
 
 /** @param {Backup} backup */
-function describe({ failReason, contents, restored, restoredUsers, skipped, leftOut = [] }) {
+function describe(backup) {
+  const { failReason, contents, restored, restoredUsers, skipped, leftOut = [] } = backup;
   const list = (
     /** @type {Contents} */ {
       sessions,
@@ -192,6 +195,8 @@ function describe({ failReason, contents, restored, restoredUsers, skipped, left
     restored && h("div", {}, dim(`Restored: ${list(restored)}`)),
     skipped && h("div", {}, dim(`Already present or expired: ${list(skipped)}`)),
     restoredUsers && describeUsers(restoredUsers),
+    backup.accessWithheld &&
+      h("div", {}, "Users, roles and bans stay as they are, because this cluster made the backup."),
     failReason && h("div", {}, failReason),
     leftOut.map(describeLeftOut),
   ];
