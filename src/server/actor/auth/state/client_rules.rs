@@ -40,9 +40,15 @@ impl ServerContext {
 }
 
 /// `<security><session-ownership>`.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SessionOwnership {
     pub(crate) is_enabled: bool,
+}
+
+impl Default for SessionOwnership {
+    fn default() -> Self {
+        Self { is_enabled: true }
+    }
 }
 
 impl CustomSection for SessionOwnership {
@@ -50,14 +56,14 @@ impl CustomSection for SessionOwnership {
         let rules = [Rule::flag(
             "enabled",
             true,
-            "Refuses a client whose ID has a session of another user, if the element is present.",
+            "Refuses a client whose ID has a session of another user.",
         )];
-        let intro = "Keeps a user from resuming, replacing or taking over the session of another user. Set it on every node. See \
+        let intro = "Keeps a user from resuming, replacing or taking over the session of another user. It is on without the element too. See \
                      [access.md](access.md#protect-client-ids).";
         Section::new("security/session-ownership", "Session ownership", intro)
             .rules(rules)
             .examples(
-                "<security>\n  <session-ownership>\n    <enabled>true</enabled>\n  </session-ownership>\n</security>",
+                "<security>\n  <session-ownership>\n    <enabled>false</enabled>\n  </session-ownership>\n</security>",
                 &[],
             )
     }
