@@ -81,6 +81,10 @@ impl Meta {
             .collect()
     }
 
+    pub fn member_count(&self) -> usize {
+        self.state.read().members.len()
+    }
+
     pub fn zones(&self) -> Zones {
         self.zones.read().clone()
     }
