@@ -674,7 +674,7 @@ impl Cluster {
     /// Whether the cluster has another member, alive or not.
     #[doc(hidden)]
     pub fn has_peers(&self) -> bool {
-        self.inner.node.meta.members().len() > 1
+        self.inner.node.meta.member_count() > 1
     }
 
     /// Whether this process is among the `peers` of the other nodes.
