@@ -88,7 +88,8 @@ pub(super) fn check(
             in_memory
         };
         // Like a large message, many copies take at most the whole queue.
-        let weight = (weight * queued_copies(copies) as u32).min(weight.max(FULL));
+        let count = u32::try_from(queued_copies(copies)).unwrap_or(u32::MAX);
+        let weight = weight.saturating_mul(count).min(FULL);
         Some((index, Usage(route.routed()), weight))
     });
     let groups = (matches.clients.len()..)
