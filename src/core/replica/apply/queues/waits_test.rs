@@ -50,7 +50,7 @@ fn review(finished: Vec<u64>) -> Extension {
 fn changes(bench: &mut Bench) -> Vec<bool> {
     let change = |event| match event {
         QueueEvent::Waiting { is_waiting, .. } => Some(is_waiting),
-        _ => None,
+        QueueEvent::Removed { .. } | QueueEvent::Retained { .. } | QueueEvent::WillDue => None,
     };
     let events = bench.state.take_queue_events();
     events.into_iter().filter_map(change).collect()
