@@ -66,6 +66,10 @@ fn a_deferred_append_is_acknowledged_at_once_and_written_before_later_entries() 
     );
     // Flushed by the timer.
     append_soon(3);
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "the timer's flush has no callback"
+    )]
     while storage.stats().flushes == flushes {
         std::thread::sleep(std::time::Duration::from_millis(10));
     }
