@@ -17,7 +17,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use openraft::raft::TransferLeaderRequest;
-use openraft::storage::{RaftLogReader, RaftLogStorage};
+use openraft::storage::{RaftLogReader, RaftLogStorage, RaftStateMachine};
 use openraft::type_config::alias::CommittedLeaderIdOf;
 use openraft::vote::RaftLeaderId;
 use openraft::{Config, Instant, OptionalSend, RaftMetrics, SnapshotPolicy, StepDownPolicy};
@@ -205,13 +205,15 @@ impl Group {
         let failed = |error| ClusterError::Raft(format!("group {}: {error}", group_name(index)));
         let unloaded =
             |error: std::io::Error| error.downcast().map_or_else(failed, ClusterError::Storage);
-        let machine = StateMachine::new(machine, state, log.clone(), Arc::clone(&serving))
+        let mut machine = StateMachine::new(machine, state, log.clone(), Arc::clone(&serving))
             .await
             .map_err(unloaded)?;
         machine.check_no_gap(index).map_err(unloaded)?;
         let applied = machine.applied();
-        // Both do nothing, unless the log has lost its tail.
-        if let Some(last_applied) = applied.last_applied() {
+        let (last_applied, members) = machine.applied_state().await.map_err(failed)?;
+        // A member with peers gives up its vote when its log loses its tail. A single node cannot.
+        let may_lack_tail = !may_vote.load(Ordering::Acquire) || members.voters().eq([node]);
+        if let Some(last_applied) = last_applied.filter(|_| may_lack_tail) {
             log.remove_superseded(last_applied).await.map_err(failed)?;
             log.restore_vote(last_applied).await.map_err(failed)?;
         }
