@@ -97,7 +97,11 @@ impl Scenario {
         };
         match self {
             Self::Mixed => Plan::draw(rng),
-            Self::PowerCuts => fixed(&[Presence], &[PowerLossOfAll], 6_000),
+            Self::PowerCuts => fixed(
+                &[Presence],
+                &[PowerLossOfAllInNewTerm, PowerLossOfAll],
+                6_000,
+            ),
             Self::Isolation => fixed(&[], &[IsolationThenPowerLoss], 6_000),
             Self::Transfers => fixed(&[], &[TransferOverSlowLinks], 1_000),
             Self::Snapshots => Plan {

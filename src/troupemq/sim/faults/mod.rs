@@ -176,6 +176,14 @@ impl World {
         }
     }
 
+    /// Until the state has an entry of the new term, only the vote records that term.
+    fn all_lose_power_in_new_term(&mut self) {
+        self.transfer_leadership();
+        let at_ms = self.now_ms + 300;
+        let cuts = (0..self.nodes.len()).map(|node| (node, at_ms));
+        self.faults.power_cuts.extend(cuts);
+    }
+
     fn stop_gracefully(&mut self) {
         let Some(node) = self.random_running() else {
             return;
@@ -540,7 +548,7 @@ impl World {
             if self.nodes[node].is_running() {
                 self.oracle
                     .trace
-                    .record(now_ms, format_args!("node {node}, cut off, loses power"));
+                    .record(now_ms, format_args!("node {node} loses power"));
                 self.crash(node, true);
             }
         }
