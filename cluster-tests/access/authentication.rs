@@ -244,9 +244,8 @@ async fn a_client_is_limited_to_the_permissions_of_its_role() {
             );
             let acknowledged = packet.and_then(|id| client.session.acknowledged.remove(&id));
             let expected = match (qos, version.is_v5()) {
-                // MQTT 3 has its PUBREC, and gets PUBCOMP on the next connection.
-                (QoS::AtMostOnce, _) | (QoS::ExactlyOnce, false) => None,
-                (QoS::AtLeastOnce, false) => Some(ReasonCode::Success),
+                (QoS::AtMostOnce, _) => None,
+                (_, false) => Some(ReasonCode::Success),
                 (_, true) => Some(ReasonCode::NotAuthorized),
             };
             assert_eq!(acknowledged, expected, "{qos:?}");

@@ -3,11 +3,13 @@
 use std::assert_matches;
 
 use troupemq_mqtt::packet::{
-    PacketId, Publish, RetainHandling, Subscribe, SubscriptionOptions, SubscriptionRequest,
+    PacketId, Publish, PublishAck, RetainHandling, Subscribe, SubscriptionOptions,
+    SubscriptionRequest,
 };
 use troupemq_mqtt::{Packet, ProtocolVersion, QoS, ReasonCode};
 
 use crate::admin::rest::api::{self, Api};
+use crate::harness::SOON;
 use crate::harness::client::{Client, ConnectError, Gone, Options, publish};
 use crate::harness::config::Config;
 use crate::harness::node::Node;
@@ -189,12 +191,8 @@ async fn a_publish_that_is_denied_is_reported_by_its_acknowledgement_and_by_disc
                 ..publish(topic, b"x", qos)
             };
             let v5 = |code| if version.is_v5() { code } else { None };
-            let acknowledged = match qos {
-                QoS::AtMostOnce => None,
-                QoS::AtLeastOnce => v5(denied).or(Some(ReasonCode::Success)),
-                // MQTT 3 has its PUBREC, and gets PUBCOMP on the next connection.
-                QoS::ExactlyOnce => v5(denied),
-            };
+            let code = v5(denied).unwrap_or(ReasonCode::Success);
+            let acknowledged = (qos != QoS::AtMostOnce).then_some(code);
             if allowed {
                 client.try_publish(packet).await.expect("acknowledged");
                 client.ping().await;
@@ -208,6 +206,33 @@ async fn a_publish_that_is_denied_is_reported_by_its_acknowledgement_and_by_disc
             );
         }
     }
+}
+
+/// Without PUBCOMP, Paho repeats the message on each clean connection, also with MQTT 5.
+#[tokio::test]
+async fn a_denied_qos_2_message_is_completed_before_the_connection_ends() {
+    let _permit = acquire(Weight::Node);
+    let files = files();
+    let node = start(&files);
+    let mut watcher =
+        Client::subscribed(node.mqtt(), &user(ProtocolVersion::V5, "all"), &["#"]).await;
+    for version in VERSIONS {
+        let mut device = Client::connect(node.mqtt(), &user(version, "some")).await;
+        for topic in ["payroll", "own/later"] {
+            let packet = publish(topic, b"x", QoS::ExactlyOnce);
+            device.start_publish(packet).await.expect("sent");
+        }
+        let Ok(Packet::Pubrec(received)) = device.next_packet(SOON).await else {
+            panic!("{version:?} gets no PUBREC");
+        };
+        let release = PublishAck::new(received.packet_id, ReasonCode::Success);
+        device.send(&Packet::Pubrel(release)).await.expect("sent");
+        assert_matches!(device.next_packet(SOON).await, Ok(Packet::Pubcomp(_)));
+        let code = version.is_v5().then_some(ReasonCode::NotAuthorized);
+        assert_eq!(device.closed().await, code);
+    }
+    // The later message is not acknowledged, so its repetition must be its only copy.
+    watcher.nothing().await;
 }
 
 /// The client repeats its unacknowledged messages on each connection, as libraries do.

@@ -674,6 +674,7 @@ impl Machine {
                     .into_iter()
                     .chain(authentication)
                     .chain(lifetime)
+                    .chain(connected.inbound.close_at_ms())
                     .min()
             }
             State::AwaitRegistration(_) | State::Closing(_) | State::Closed => None,
@@ -700,6 +701,8 @@ impl Machine {
                 let is_due = |due: Option<u64>| due.is_some_and(|due| due <= now.mono_ms);
                 let violation = if let Some(violation) = authentication {
                     violation
+                } else if is_due(connected.inbound.close_at_ms()) {
+                    Violation::Refused(ReasonCode::NotAuthorized)
                 } else if is_reading && is_due(connected.keep_alive.deadline_ms()) {
                     Violation::KeepAliveTimeout
                 } else if connected

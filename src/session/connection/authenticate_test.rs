@@ -564,11 +564,33 @@ fn a_re_authentication_has_its_time_beside_the_keep_alive() {
 }
 
 #[test]
+fn a_denied_qos_2_message_ends_the_connection_after_pubcomp_or_a_timeout() {
+    for (version, wait_ms) in [(V3, 10_000), (V5, 1_000)] {
+        for releases in [true, false] {
+            let mut rig = connected_as(version, limited("a/#", Activity::All));
+            assert_eq!(briefs(&rig.publish(publish("b", Q2, 1))), ["PUBREC 1 87"]);
+            assert!(rig.machine.wants_input());
+            assert!(rig.publish(publish("a/b", Q1, 2)).is_empty());
+            rig.advance(wait_ms - 1);
+            assert!(rig.run(crate::Machine::handle_timeout).is_empty());
+            let mut want = ended_by_server(version, ReasonCode::NotAuthorized);
+            let effects = if releases {
+                want.insert(0, "PUBCOMP 1 00".to_owned());
+                rig.packet(pubrel(1))
+            } else {
+                rig.advance(1);
+                rig.run(crate::Machine::handle_timeout)
+            };
+            assert_eq!(briefs(&effects), want, "{version:?} {releases}");
+        }
+    }
+}
+
+#[test]
 fn publishing_is_limited_by_the_role() {
     for version in [V3, V5] {
         let ends = ended_by_server(version, ReasonCode::NotAuthorized);
-        let acks: HashMap<u8, &str> =
-            HashMap::from([(0, ""), (1, "PUBACK 1 87"), (2, "PUBREC 1 87")]);
+        let acks: HashMap<u8, &str> = HashMap::from([(0, ""), (1, "PUBACK 1 87")]);
         for (qos, ack) in acks {
             let mut rig = connected_as(version, limited("a/#", Activity::All));
             let packet = |topic: &str, id| {

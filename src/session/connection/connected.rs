@@ -113,7 +113,7 @@ impl Connected {
     /// to end the connection.
     pub(crate) fn has_capacity(&self, held: usize) -> bool {
         self.inbound.awaited_len() + self.pending.len() < PENDING_REQUESTS_MAX + held
-            && !self.inbound.has_fatal_verdict
+            && !self.inbound.has_fatal_verdict()
     }
 
     /// Whether the client still waits for the acknowledgement of a packet that was processed.
@@ -164,7 +164,7 @@ impl Connected {
                 self.published(*publish, is_bridged, now, out)
                     .map_err(of("PUBLISH"))?;
             }
-            Packet::Pubrel(ack) => self.pubrel(ack.packet_id, out),
+            Packet::Pubrel(ack) => self.released(ack.packet_id, out).map_err(of("PUBLISH"))?,
             Packet::Puback(ack) => self.outbound.puback(&ack, out).map_err(of("PUBACK"))?,
             Packet::Pubrec(ack) => self
                 .outbound

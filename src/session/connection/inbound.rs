@@ -26,6 +26,11 @@ use crate::mqtt::{Message, Origin, Packet, PublishRefusal, QoS, ReasonCode, topi
 
 /// Capacity that an empty acknowledgement queue may keep allocated.
 const IDLE_ACKS_CAPACITY: usize = 16;
+/// How long a connection that a denied QoS 2 message ends waits for its PUBREL. Without PUBCOMP, a
+/// client with a clean session may repeat the message on every connection.
+const DENIED_PUBREL_WAIT_MS: u64 = 10_000;
+/// The same for MQTT 5, where no PUBREL is due after a failure. Paho sends one all the same.
+const DENIED_PUBREL_WAIT_V5_MS: u64 = 1_000;
 
 /// The inbound side of a connection.
 #[derive(Debug, Default)]
@@ -36,11 +41,21 @@ pub(crate) struct Inbound {
     pub(crate) aliases: TopicAliases,
     /// Messages that count against the server's Receive Maximum.
     unacknowledged: u32,
-    /// A verdict that ends the connection waits behind earlier acknowledgements.
-    pub(crate) has_fatal_verdict: bool,
+    ending: Ending,
     /// Why the last PUBLISH was refused before routing.
     pub(crate) refusal: Option<PublishRefusal>,
     pub(crate) switches: Switches,
+}
+
+/// How near a refusal is to ending the connection.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+enum Ending {
+    #[default]
+    No,
+    /// Its verdict waits behind earlier acknowledgements. No input is taken.
+    FatalVerdict,
+    /// A denied message has its PUBREC. Later messages are ignored, so the client repeats them.
+    AwaitPubrel,
 }
 
 /// An acknowledgement that has not been sent yet.
@@ -78,6 +93,8 @@ struct Exchange {
     stored: bool,
     /// Began on this connection, so it counts against the Receive Maximum [MQTT-4.9.0-1].
     counted: bool,
+    /// Set if the message was denied, and the connection ends with this exchange or at this time.
+    close_at_ms: Option<u64>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -100,6 +117,7 @@ impl Inbound {
                     step: Step::AwaitPubrel,
                     stored: true,
                     counted: false,
+                    close_at_ms: None,
                 },
             )
         };
@@ -127,6 +145,30 @@ impl Inbound {
                 .packet_id
                 .zip(self.exchanges.get())
                 .is_some_and(|(id, all)| all.contains_key(&id))
+    }
+
+    pub(crate) fn has_fatal_verdict(&self) -> bool {
+        self.ending == Ending::FatalVerdict
+    }
+
+    /// When the connection stops waiting for the PUBREL of a denied message, in monotonic ms.
+    pub(crate) fn close_at_ms(&self) -> Option<u64> {
+        if self.ending != Ending::AwaitPubrel {
+            return None;
+        }
+        self.exchanges.get()?.values().find_map(|it| it.close_at_ms)
+    }
+
+    /// Call this after a PUBREC. Returns whether the connection ends when that exchange does.
+    fn await_denied_pubrel(&mut self, packet_id: PacketId) -> bool {
+        let denied = self.exchange(packet_id);
+        let Some(exchange) = denied.filter(|it| it.close_at_ms.is_some()) else {
+            return false;
+        };
+        exchange.step = Step::AwaitPubrel;
+        exchange.stored = false;
+        self.ending = Ending::AwaitPubrel;
+        true
     }
 
     /// Number of pending acknowledgements.
@@ -232,6 +274,9 @@ impl Connected {
         now: Now,
         out: &mut Vec<Effect>,
     ) -> Result<(), Violation> {
+        if self.inbound.ending == Ending::AwaitPubrel {
+            return Ok(());
+        }
         let handled = self.accept_publish(publish, is_bridged, now, out);
         match handled {
             // The refusal was noted with the verdict.
@@ -286,7 +331,9 @@ impl Connected {
                 self.inbound.queue_ack(packet_id, Kind::Puback, verdict);
                 self.send_ready_acks(out)
             }
-            (QoS::ExactlyOnce, Some(packet_id)) => self.published_once(packet_id, message, out),
+            (QoS::ExactlyOnce, Some(packet_id)) => {
+                self.published_once(packet_id, message, now, out)
+            }
         }
     }
 
@@ -295,6 +342,7 @@ impl Connected {
         &mut self,
         packet_id: PacketId,
         message: Message,
+        now: Now,
         out: &mut Vec<Effect>,
     ) -> Result<(), Violation> {
         let known = self
@@ -318,10 +366,17 @@ impl Connected {
         self.count_one()?;
         let stored = self.session_expiry_interval_s > 0;
         let verdict = self.route(message, stored.then_some(packet_id), out);
+        let is_last = matches!(verdict, Verdict::Known(code) if self.is_fatal_denial(code));
+        let wait_ms = if self.peer.protocol.is_v5() {
+            DENIED_PUBREL_WAIT_V5_MS
+        } else {
+            DENIED_PUBREL_WAIT_MS
+        };
         let exchange = Exchange {
             step: Step::AwaitVerdict { released: false },
             stored,
             counted: true,
+            close_at_ms: is_last.then_some(now.mono_ms + wait_ms),
         };
         let replaced = self.inbound.exchanges.get_mut().insert(packet_id, exchange);
         assert!(
@@ -398,7 +453,9 @@ impl Connected {
     /// Stops input after a verdict that will end the connection, so that no later message is
     /// routed.
     fn note_verdict(&mut self, code: ReasonCode) {
-        self.inbound.has_fatal_verdict |= self.is_fatal_denial(code) || self.withholds_ack(code);
+        if self.is_fatal_denial(code) || self.withholds_ack(code) {
+            self.inbound.ending = Ending::FatalVerdict;
+        }
     }
 
     /// Whether the connection ends without the acknowledgement, so that the client sends the message
@@ -466,6 +523,9 @@ impl Connected {
                 }
             }
             if kind == Kind::Pubrec {
+                if self.inbound.await_denied_pubrel(packet_id) {
+                    continue;
+                }
                 self.pubrec_sent(packet_id, code, out);
             }
             if self.is_fatal_denial(code) {
@@ -499,8 +559,22 @@ impl Connected {
         }
     }
 
-    /// PUBREL from the client.
-    pub(crate) fn pubrel(&mut self, packet_id: PacketId, out: &mut Vec<Effect>) {
+    /// PUBREL from the client. That of a denied message may end the connection, after its PUBCOMP.
+    pub(crate) fn released(
+        &mut self,
+        packet_id: PacketId,
+        out: &mut Vec<Effect>,
+    ) -> Result<(), Violation> {
+        let exchange = self.inbound.exchange(packet_id);
+        let is_last = exchange.is_some_and(|it| it.close_at_ms.is_some());
+        self.pubrel(packet_id, out);
+        if is_last {
+            return Err(Violation::Refused(ReasonCode::NotAuthorized));
+        }
+        Ok(())
+    }
+
+    fn pubrel(&mut self, packet_id: PacketId, out: &mut Vec<Effect>) {
         let Some(exchange) = self.inbound.exchange(packet_id) else {
             // The identifier is unknown, perhaps after a crash. PUBCOMP lets the client finish
             // (MQTT 5 section 4.13.2). MQTT 3 sends it without the code.
