@@ -173,7 +173,7 @@ async fn a_filter_of_1000_levels_counts_as_63_subscriptions() {
 }
 
 #[tokio::test]
-async fn an_unsubscribe_too_large_to_replicate_ends_the_connection() {
+async fn an_unsubscribe_of_too_many_filters_ends_the_connection() {
     let _permit = acquire(Weight::Node);
     let node = Node::ready(Config::default());
     let mut client = Client::connect(node.mqtt(), &Options::v5("c")).await;
@@ -181,5 +181,5 @@ async fn an_unsubscribe_too_large_to_replicate_ends_the_connection() {
     let mut packet = vec![0xA2, 0xFC, 0xFF, 0x3F, 0, 1, 0];
     packet.extend(b"\0\x01a".repeat(349_523));
     client.send_bytes(&packet).await.unwrap();
-    assert_eq!(client.closed().await, Some(QuotaExceeded));
+    assert_eq!(client.closed().await, Some(ReasonCode::PacketTooLarge));
 }
