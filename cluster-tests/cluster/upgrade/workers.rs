@@ -4,6 +4,7 @@ use troupemq_mqtt::QoS::AtLeastOnce;
 
 use super::old_program;
 use crate::harness::client::{Client, Options, user_property};
+use crate::harness::config::several_shards;
 use crate::harness::jobs::refuse;
 use crate::harness::kit::{publisher, subscribe_as, subscriber};
 use crate::harness::permit::Weight;
@@ -12,7 +13,7 @@ use crate::harness::trio::{Trio, leader_of, wait_balanced};
 #[tokio::test]
 #[ignore = "needs the program of the release before in TROUPEMQ_OLD_BIN"]
 async fn a_member_on_an_older_node_gets_a_repeat_and_a_refused_job_is_reported() {
-    let mut trio = Trio::new(Weight::Cluster, |_| {});
+    let mut trio = Trio::new(Weight::Cluster, several_shards);
     trio.nodes[2].program = Some(old_program());
     trio.start_all();
     wait_balanced(&trio);
