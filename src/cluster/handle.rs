@@ -42,8 +42,6 @@ use crate::storage::Storage;
 use crate::telemetry::PeerLinkSample;
 use crate::telemetry::histogram::{Histogram, SECONDS};
 
-#[doc(hidden)]
-pub use crate::compat::GOODBYE;
 pub use crate::error::{ClusterError, SubmitError};
 pub use crate::status::{ClusterStatus, GroupStatus, Loss, MemberStatus, Quorum};
 
@@ -80,7 +78,6 @@ impl Cluster {
     }
 
     /// Like `start`. A `zone` takes precedence over the one in the environment.
-    #[doc(hidden)]
     pub async fn start_in_zone(
         settings: ClusterSettings,
         zone: Option<String>,
@@ -112,14 +109,12 @@ impl Cluster {
     }
 
     /// Whether this process started on data from before the previous release's cluster version.
-    #[doc(hidden)]
     pub fn has_opened_old_data(&self) -> bool {
         self.inner.node.has_opened_old_data
     }
 
     /// While the cluster version is below that of this program: the names of the members that it
     /// waits for.
-    #[doc(hidden)]
     pub fn unfinished_upgrade(&self) -> Option<Vec<String>> {
         Some(self.inner.node.unfinished_upgrade()?.into_keys().collect())
     }
@@ -152,7 +147,6 @@ impl Cluster {
     /// Waits until the local replica has applied this node's earlier commands, apart from
     /// acknowledgements. That can be one commit sooner than the outcome of a no-op, but it does not
     /// show that the replica is current.
-    #[doc(hidden)]
     pub async fn earlier_commands_applied(&self, shard: ShardId) -> Result<(), SubmitError> {
         let barrier = self
             .shard(shard)
@@ -168,7 +162,6 @@ impl Cluster {
     /// Waits until the commands that this node has submitted to a client's shard for that client
     /// are applied or have failed. A command stays pending until the local replica has applied it.
     /// So if the client has none pending, any later command of any node follows them in the log.
-    #[doc(hidden)]
     pub async fn flush_client(
         &self,
         shard: ShardId,
@@ -243,14 +236,12 @@ impl Cluster {
 
     /// Whether all nodes that serve clients are known to have applied an entry that this node has
     /// applied.
-    #[doc(hidden)]
     pub fn is_applied_everywhere(&self, shard: ShardId, index: u64) -> bool {
         self.inner.node.visibility.is_everywhere(shard, index)
     }
 
     /// Whether `submit_everywhere` would wait for the lease of a peer that has no connection to
     /// this node.
-    #[doc(hidden)]
     pub fn awaits_disconnected_peer(&self) -> bool {
         self.inner.node.visibility.counts_disconnected_peer()
     }
@@ -274,7 +265,6 @@ impl Cluster {
     }
 
     /// Like `submit_in_sequence`. The second future adds the wait of `submit_everywhere`.
-    #[doc(hidden)]
     pub fn submit_in_two_steps(
         &self,
         shard: ShardId,
@@ -303,7 +293,6 @@ impl Cluster {
 
     /// Resolves when all nodes that serve clients have applied what this node has applied of a shard,
     /// and the commands that it has submitted there.
-    #[doc(hidden)]
     pub fn barrier(
         &self,
         shard: ShardId,
@@ -326,7 +315,6 @@ impl Cluster {
     ///
     /// Peers report their position when they apply a connect of this node, and they apply entries
     /// in order. So only an entry after the last such connect needs a `barrier`.
-    #[doc(hidden)]
     pub async fn applied_everywhere(&self, shard: ShardId, index: u64) -> Result<(), SubmitError> {
         let reported = self
             .shard(shard)
@@ -341,7 +329,6 @@ impl Cluster {
 
     /// Resolves when the local replica of `shard` has consumed the outbox of `source` up to
     /// `position`. It has no time limit.
-    #[doc(hidden)]
     pub async fn consumed(&self, shard: ShardId, source: ShardId, position: Position) {
         if let Some((shard, _)) = self.shard(shard) {
             shard.consumed(source, position).await;
@@ -350,7 +337,6 @@ impl Cluster {
 
     /// Submits a run, like each of its commands with `submit_in_sequence`. If they are acknowledged
     /// as effective, it is like `submit_everywhere_in_sequence`.
-    #[doc(hidden)]
     pub fn submit_run(
         &self,
         shard: ShardId,
@@ -393,7 +379,6 @@ impl Cluster {
     /// Confirms subscriptions without a command, if the connection's session has them all with the
     /// same options. Resolves when all nodes that serve clients know the connection and the
     /// subscriptions. The connection must have no pending command that changes its subscriptions.
-    #[doc(hidden)]
     pub fn confirm_subscriptions(
         &self,
         shard: ShardId,
@@ -476,7 +461,6 @@ impl Cluster {
     }
 
     /// Whether a shard has recently queued a message that was published on any node.
-    #[doc(hidden)]
     pub fn has_recent_message(&self) -> bool {
         self.local_shards()
             .iter()
@@ -489,7 +473,6 @@ impl Cluster {
     }
 
     /// Whether a peer runs but has stayed behind, so that its serving lease is not renewed.
-    #[doc(hidden)]
     pub fn is_slow(&self, peer: NodeId) -> bool {
         self.inner
             .node
@@ -499,13 +482,11 @@ impl Cluster {
 
     /// The peers that refuse connections or stay behind. They may be serving clients until their
     /// leases end.
-    #[doc(hidden)]
     pub fn suspected_peers(&self) -> Vec<NodeId> {
         self.inner.node.failure_reports.suspected.lock().clone()
     }
 
     /// The frames that this node has written to other nodes.
-    #[doc(hidden)]
     pub fn sent_frames(&self) -> u64 {
         let transport = self.inner.node.transport.as_ref();
         transport.map_or(0, |transport| transport.sent_frames.load(Ordering::Relaxed))
@@ -519,7 +500,6 @@ impl Cluster {
 
     /// Like `submit_nowait`, for a small command that nothing waits for. It shares the entry of
     /// this node's next command, or is sent after `hold_ms`. With 0, the command may have any size.
-    #[doc(hidden)]
     pub fn submit_with_next(
         &self,
         shard: ShardId,
@@ -551,7 +531,6 @@ impl Cluster {
         backup::view(&self.inner.node, runtime)
     }
 
-    #[doc(hidden)]
     pub fn damage(&self) -> crate::status::DamageStatus {
         self.inner.node.damage_status()
     }
@@ -580,7 +559,6 @@ impl Cluster {
     }
 
     /// Like `send`. The peer also gets `sessions`.
-    #[doc(hidden)]
     #[must_use]
     pub fn send_for(&self, node: NodeId, mut message: PeerMessage, sessions: Vec<u64>) -> bool {
         message.shift_time(|| self.inner.node.link_skew_ms());
@@ -601,7 +579,6 @@ impl Cluster {
     }
 
     /// Whether this process has completed a handshake with the peer.
-    #[doc(hidden)]
     pub fn has_met(&self, node: NodeId) -> bool {
         self.peer_protocol(node) > 0
     }
@@ -616,7 +593,6 @@ impl Cluster {
     }
 
     /// Whether a peer has read what this node sent it until `age_ms` ago.
-    #[doc(hidden)]
     pub fn has_read(&self, peer: NodeId, age_ms: u64) -> bool {
         let read_ms = self
             .inner
@@ -651,7 +627,6 @@ impl Cluster {
 
     /// Whether a message sent to a node now will probably arrive. It is false for a leader that was
     /// replaced for its silence.
-    #[doc(hidden)]
     pub fn is_responsive(&self, peer: NodeId) -> bool {
         let node = &self.inner.node;
         let silent_ms = node
@@ -672,20 +647,17 @@ impl Cluster {
     }
 
     /// Whether the cluster has another member, alive or not.
-    #[doc(hidden)]
     pub fn has_peers(&self) -> bool {
         self.inner.node.meta.member_count() > 1
     }
 
     /// Whether this process is among the `peers` of the other nodes.
-    #[doc(hidden)]
     pub fn is_registered(&self) -> bool {
         self.inner.node.is_established()
     }
 
     /// The size of the largest snapshot that this node has refused again for lack of disk space
     /// since the last call, or 0. A leader repeats its offer for as long as it is needed.
-    #[doc(hidden)]
     pub fn take_refused_snapshot_bytes(&self) -> u64 {
         self.inner.node.take_refused_snapshot_bytes()
     }
@@ -796,7 +768,6 @@ impl Cluster {
     }
 
     /// The smoothed round trip to each connected peer, by its name.
-    #[doc(hidden)]
     pub fn round_trips(&self) -> BTreeMap<String, Duration> {
         let transport = self.inner.node.transport.as_ref();
         transport.map_or_else(BTreeMap::new, |transport| transport.round_trips())
@@ -851,13 +822,11 @@ impl Cluster {
 
     /// The earliest incarnation of each member that this process knows of. Those from before the
     /// lowest supported cluster version are left out.
-    #[doc(hidden)]
     pub fn first_incarnations(&self) -> BTreeMap<NodeId, Incarnation> {
         self.inner.node.meta.first_incarnations()
     }
 
     /// The zone of each member that has one, by the member's name.
-    #[doc(hidden)]
     pub fn zones(&self) -> BTreeMap<String, String> {
         let node = &self.inner.node;
         let zones = zones::known(node, node.meta.members().into_iter().map(|(id, _)| id));
@@ -957,7 +926,6 @@ impl Cluster {
     }
 
     /// Whether this node keeps damaged data that waits to be replaced.
-    #[doc(hidden)]
     pub fn has_quarantined_data(&self) -> bool {
         self.inner.node.storage.quarantined().is_some()
     }
@@ -974,13 +942,11 @@ impl Cluster {
     }
 
     /// Sets the kinds of files whose last change this node refused, for all members' warnings.
-    #[doc(hidden)]
     pub fn set_refused_reloads(&self, kinds: Vec<String>) {
         *self.inner.node.operator.refused_reloads.lock() = kinds;
     }
 
     /// Whether this node refused the last change of its files for TLS between nodes.
-    #[doc(hidden)]
     pub fn refuses_tls_files(&self) -> bool {
         let transport = self.inner.node.transport.as_ref();
         transport
@@ -989,27 +955,23 @@ impl Cluster {
     }
 
     /// When the certificates and lists in use for TLS between nodes expire.
-    #[doc(hidden)]
     pub fn tls_expiries(&self) -> Option<Vec<crate::config::tls::Expiry>> {
         Some(self.inner.node.transport.as_ref()?.tls()?.expiries())
     }
 
     /// Whether another member has one of these settings of `must_agree`, with a value that passes
     /// `check`.
-    #[doc(hidden)]
     pub fn any_peer_setting(&self, names: &[&str], check: impl Fn(&str) -> bool) -> bool {
         node_info::any_peer_setting(&self.inner.node, names, check)
     }
 
     /// Whether `any_peer_setting` covers all reachable members.
-    #[doc(hidden)]
     pub fn has_peer_settings(&self) -> bool {
         node_info::has_all(&self.inner.node)
     }
 
     /// Resolves when the other nodes keep their majority without this one, when all of them stop
     /// too, or after `MembershipPolicy::majority_wait`. The node must then stop.
-    #[doc(hidden)]
     pub async fn wait_for_majority(&self) {
         majority_wait::wait(&self.inner.node).await;
     }

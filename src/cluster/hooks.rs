@@ -11,7 +11,6 @@ pub trait Hooks: Send + Sync + 'static {
     fn shard_loaded(&self, shard: ShardId, state: &State);
     /// Follows `shard_loaded` if a snapshot has replaced `former`. The entries in between have no
     /// events.
-    #[doc(hidden)]
     fn shard_replaced(&self, _shard: ShardId, _former: &State, _state: &State) {}
     /// Events of applied entries, in log order. Never called concurrently for one shard. `leads` is
     /// true if this node leads the shard. Local submissions complete after this returns, so routing
@@ -19,24 +18,19 @@ pub trait Hooks: Send + Sync + 'static {
     fn applied(&self, shard: ShardId, events: &[Event], leads: bool);
     /// The other events of applied entries, in log order. It precedes `applied` for the same
     /// entries.
-    #[doc(hidden)]
     fn queues_changed(&self, _shard: ShardId, _events: &[QueueEvent]) {}
     /// Applied entries have changed the access table. Peers learn that this node has applied them
     /// after this returns.
-    #[doc(hidden)]
     fn access_changed(&self, _changes: &AccessChanges) {}
     /// An outbox event that could not be consumed may be complete now.
-    #[doc(hidden)]
     fn outbox_repaired(&self) {}
     /// A shard that this node leads has given up a damaged message that was in no client's queue.
-    #[doc(hidden)]
     fn message_lost(&self, _topic: &str) {}
     /// This node gained or lost leadership of the shard.
     fn leadership(&self, shard: ShardId, leads: bool);
     /// A message from a peer. The cluster handles `Commands` itself.
     fn peer_message(&self, from: NodeId, message: PeerMessage);
     /// Like `peer_message`, with the sessions that the peer gave to `Cluster::send_for`.
-    #[doc(hidden)]
     fn peer_message_for(&self, from: NodeId, message: PeerMessage, _sessions: &[u64]) {
         self.peer_message(from, message);
     }
@@ -51,7 +45,6 @@ pub trait Hooks: Send + Sync + 'static {
     }
     /// How many bytes of ended sessions a shard remembers for readers of presence. `None` if there
     /// is no reader.
-    #[doc(hidden)]
     fn presence_bytes(&self) -> Option<usize> {
         None
     }
@@ -60,25 +53,20 @@ pub trait Hooks: Send + Sync + 'static {
         None
     }
     /// Like `stored_limits`, for `Extension::SetMemberWait`.
-    #[doc(hidden)]
     fn member_wait_s(&self) -> Option<u32> {
         None
     }
     /// Like `stored_limits`, for `Extension::Configure`.
-    #[doc(hidden)]
     fn grace_period_s(&self) -> Option<u32> {
         None
     }
     /// `None` until it is known.
-    #[doc(hidden)]
     fn excess_capacity(&self) -> Option<ExcessCapacity> {
         None
     }
     /// Follows `applied`, with the index of the last entry that caused the events.
-    #[doc(hidden)]
     fn applied_through(&self, _index: u64, _events: &[Event]) {}
     /// `Cluster::suspected_peers` has changed.
-    #[doc(hidden)]
     fn suspects_changed(&self) {}
     /// An operator asked nodes with more than their share of clients to disconnect the excess.
     fn rebalance(&self) {}
@@ -89,7 +77,6 @@ pub trait Hooks: Send + Sync + 'static {
 }
 
 /// The cluster's room for queues beyond their limits in messages.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ExcessCapacity {
     /// Other data needs the room of the queues whose grace period has ended.

@@ -22,11 +22,8 @@ use troupemq_telemetry::{self as telemetry, warn_limited};
 
 /// Runs blocking work off the async threads.
 pub mod blocking {
-    #[doc(hidden)]
-    pub use crate::compat::beside;
     pub use crate::env::blocking::{blocking, blocking_read, raft_runtime, spawn_detached};
 }
-mod compat;
 mod env;
 mod error;
 #[cfg(any(test, feature = "fuzzing"))]
@@ -47,14 +44,11 @@ mod tasks;
 mod transport;
 mod visibility;
 
-#[doc(hidden)]
-pub use compat::{Lane, chance};
 pub use env::{clock, random};
 #[cfg(feature = "sim")]
 pub use env::{simulated, socket as transport_socket};
 pub use error::{ClusterError, SubmitError};
 pub use handle::Cluster;
-#[doc(hidden)]
 pub use hooks::ExcessCapacity;
 pub use hooks::Hooks;
 pub use membership::leave::LeaveError;
@@ -62,20 +56,15 @@ pub use membership::removal::RemoveError;
 pub use protocol::ids::node_id;
 pub use protocol::peer_message::{self, PeerMessage, QueueReading, StreamPosition};
 pub use protocol::version::{ENCRYPTED_LINKS, Protocol};
-#[doc(hidden)]
 pub use raft::state_machine::purge_mark_of;
 pub use settings::{ClusterSettings, Dns};
 pub use shard::channel_watch::{ChannelWatch, ChannelWatchers};
 pub use shard::submit::PublishSequence;
-#[doc(hidden)]
 pub use shard::submit::run::{CommandRun, Refusals, RunCommand};
-#[doc(hidden)]
 pub use start::ask_peers_for_shards;
 pub use state::backup::BackupView;
-#[doc(hidden)]
 pub use status::DamageStatus;
 pub use status::{ClusterStatus, GroupStatus, Loss, MemberStatus, Quorum};
-#[doc(hidden)]
 pub use transport::linger;
 
 #[cfg(test)]

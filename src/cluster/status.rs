@@ -74,7 +74,6 @@ pub struct Loss {
 
 /// How close a Raft group is to losing its majority, as seen from this node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
 pub struct Quorum {
     pub voters: usize,
     /// The voters that this node has a link to, including itself.
@@ -155,9 +154,7 @@ mod tests {
 }
 
 /// The damage that this node has found in its stored data since it started.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct DamageStatus {
     /// Records of messages that are damaged now, and wait for a good copy.
     pub waiting: u64,

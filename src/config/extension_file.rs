@@ -48,7 +48,6 @@ pub trait ExtensionFile: Any + Send + Sync + Sized {
 
 /// The valid file of an extension.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct LoadedExtension<T> {
     /// `None` if the extension is absent or disabled, or has no file.
     pub settings: Option<T>,

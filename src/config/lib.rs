@@ -18,11 +18,8 @@
 
 use troupemq_mqtt as mqtt;
 
-#[doc(hidden)]
 pub mod attributes;
-#[doc(hidden)]
 pub mod client_template;
-mod compat;
 mod declared;
 mod diagnostic;
 mod extension_file;
@@ -33,7 +30,6 @@ pub mod jwt;
 mod limits;
 mod load;
 pub mod mosquitto;
-#[doc(hidden)]
 pub mod mount_point;
 mod placeholder;
 pub mod rbac;
@@ -45,7 +41,6 @@ mod sections;
 pub mod settings;
 pub mod text;
 pub mod tls;
-#[doc(hidden)]
 pub mod web;
 pub mod without_permissions;
 mod xml;
@@ -55,19 +50,15 @@ use std::path::Path;
 pub use diagnostic::{ConfigErrors, Diagnostic, Level};
 pub use extension_file::{ExtensionFile, ExtensionWatcher, LoadedExtension, parse_extension};
 #[cfg(any(test, feature = "fuzzing"))]
-#[doc(hidden)]
 pub use extensions::properties::fuzz_properties;
 use load::read_bounded;
 pub use load::{Config, Loaded};
-#[doc(hidden)]
 pub use placeholder::is_column_placeholder;
 pub use reference::{AddedChapter, COMMAND as REFERENCE_COMMAND};
 pub use render::{must_agree, render};
 pub use schema::{CustomSection, Rule, Schema, Section, View};
 pub use sections::listener_options::TopicGrammar;
-#[doc(hidden)]
 pub use sections::mqtt::Backpressure;
-#[doc(hidden)]
 pub use sections::resources::MemoryMark;
 pub use sections::resources::ResourceSettings;
 pub use settings::Settings;

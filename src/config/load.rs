@@ -86,13 +86,11 @@ impl Config {
     }
 
     /// Returns the zone of this cluster node, from `<cluster><zone>` or the environment.
-    #[doc(hidden)]
     pub fn zone(&self) -> Option<&str> {
         self.zone.as_deref()
     }
 
     /// Returns the TLS files that this configuration and its extensions use.
-    #[doc(hidden)]
     pub fn tls_blocks(&self) -> impl Iterator<Item = &TlsBlock> {
         self.tls_blocks
             .iter()
@@ -119,47 +117,39 @@ impl Config {
     }
 
     /// Whether any authenticator is on, including those of custom sections.
-    #[doc(hidden)]
     pub fn has_authenticator(&self) -> bool {
         self.effective().has_authenticator()
     }
 
-    #[doc(hidden)]
     pub fn on_denied_publish(&self) -> OnDeniedPublish {
         self.on_denied_publish
     }
 
-    #[doc(hidden)]
     pub fn shared_subscriptions(&self) -> SharedSubscriptionSettings {
         self.section().cloned().unwrap_or_default()
     }
 
     /// Whether an MQTT listener or SSE has a mount point.
-    #[doc(hidden)]
     pub fn has_mount_points(&self) -> bool {
         self.topic_access.has_mount_points
     }
 
     /// The attributes that a login must keep, because a mount point or `<authorize>` uses them.
-    #[doc(hidden)]
     pub fn attribute_names(&self) -> &[String] {
         &self.topic_access.attribute_names
     }
 
     /// The attributes that a mount point uses.
-    #[doc(hidden)]
     pub fn mount_point_attributes(&self) -> &[String] {
         &self.topic_access.mount_point_attributes
     }
 
     /// `None` if any client may have no prefix.
-    #[doc(hidden)]
     pub fn users_without_prefix(&self) -> Option<&BTreeSet<String>> {
         self.topic_access.users_without_prefix.as_ref()
     }
 
     /// Like [`crate::must_agree`], with the values that [`Settings`] has no field for.
-    #[doc(hidden)]
     pub fn must_agree(&self) -> Vec<(String, String)> {
         let names = self
             .loaded
@@ -213,7 +203,6 @@ impl Schema {
 
     /// Also returns the address of the REST API and the console. It is separate from the other
     /// listeners, because the node uses a free port if that one is taken.
-    #[doc(hidden)]
     pub fn embedded_default_and_console(
         &self,
     ) -> Result<(Config, Option<SocketAddr>), ConfigErrors> {

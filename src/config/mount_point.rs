@@ -13,7 +13,6 @@ pub const PREFIX_BYTES_MAX: usize = 256;
 /// The names under which nodes compare their templates.
 pub const COMPARED_AS: [&str; 2] = ["listeners/mount-point", "sse/mount-point"];
 /// The name under which nodes compare `<users-without-prefix>`.
-#[doc(hidden)]
 pub const LIST_COMPARED_AS: &str = "security/users-without-prefix";
 
 const PLACEHOLDERS: [&str; 2] = ["username", ATTRIBUTE];

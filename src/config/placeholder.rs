@@ -79,7 +79,6 @@ pub(super) fn expand(
 
 /// Whether `${name}` inside a `<column>` of the PostgreSQL sink refers to the message instead of an
 /// environment variable.
-#[doc(hidden)]
 pub fn is_column_placeholder(name: &str) -> bool {
     let path = name
         .strip_prefix("topic")

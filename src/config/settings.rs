@@ -18,17 +18,14 @@ pub use crate::sections::listener_options::{ListenerOptions, Network, TopicGramm
 pub use crate::sections::listeners::{ConnectOverload, ListenerKind, ListenerSettings};
 pub use crate::sections::mqtt::{MqttSettings, RefuseConnections, ServerReference};
 pub use crate::sections::node_tls::NodeTlsSettings;
-#[doc(hidden)]
 pub use crate::sections::oidc::OidcSettings;
 pub use crate::sections::persistence::PersistenceMode;
 pub use crate::sections::rest_api::{
     ApiAccess, ApiRole, ApiToken, ApiUser, HttpsListenerSettings, RestApiSettings,
 };
 pub use crate::sections::restrictions::{PreventedRule, PreventedSettings, RestrictionSettings};
-#[doc(hidden)]
 pub use crate::sections::security::OnDeniedPublish;
 pub use crate::sections::security::SecuritySettings;
-#[doc(hidden)]
 pub use crate::sections::shared_subscriptions::{SharedStrategy, SharedSubscriptionSettings};
 pub use crate::sections::shutdown::ShutdownSettings;
 pub use crate::sections::tls::{ClientAuthentication, StoreSettings, TlsSettings};

@@ -17,7 +17,6 @@
 pub mod bridge;
 mod bridging;
 #[cfg(any(test, feature = "fuzzing"))]
-#[doc(hidden)]
 pub mod fuzz;
 pub mod http_auth;
 pub mod http_client;
@@ -27,7 +26,6 @@ pub mod kafka;
 mod local_queue;
 mod message_json;
 pub mod mongodb;
-#[doc(hidden)]
 pub mod postgresql;
 mod queue_settings;
 mod remote_login;

@@ -15,7 +15,6 @@ pub(crate) fn is_filter(text: &str) -> bool {
 
 /// The limits of a connector's replicated queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct QueueSettings {
     pub max_messages: u32,
     /// `None` is the default of [`ConsumerSpec::queue_bytes_max`].

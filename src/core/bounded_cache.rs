@@ -81,7 +81,6 @@ impl<K: Clone + Eq + Hash, V> BoundedCache<K, V> {
     }
 
     /// Like `insert`, and passes each key that is left without an entry to `evicted`.
-    #[doc(hidden)]
     pub fn insert_evicting(
         &mut self,
         key: K,

@@ -51,7 +51,6 @@ impl InjectedFault {
 
 /// A bug in KubeMQ's channels that the simulator must detect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum ChannelFault {
     /// The messages that a dead node had leased are deleted.
     DeadNodeLosesMessages,
@@ -82,9 +81,7 @@ impl ChannelFault {
 }
 
 /// A bug in serving leases that the simulator must detect.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum ServingFault {
     /// A paused node serves again after a while, although it has not caught up.
     CatchUpEndsByTimer,
@@ -103,9 +100,7 @@ impl ServingFault {
 }
 
 /// A bug in the accounting or the limits of queues that the simulator must detect.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum QueueFault {
     /// Messages that are removed for this reason are not counted.
     NotCounted(RemovalReason),
@@ -142,9 +137,7 @@ impl QueueFault {
 }
 
 /// A bug in the order of keys or the separation of tenants that the simulator must detect.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum RoutingFault {
     /// A key goes to a new member before the previous one has acknowledged its messages.
     KeyMovesEarly,
@@ -213,26 +206,22 @@ mod enabled_in_queues {
 }
 
 #[cfg(feature = "sim")]
-#[doc(hidden)]
 pub use enabled_in_queues::{
     exempt_from_queue_limit, inject_queue_fault, inject_routing_fault, is_queue_fault,
     is_routing_fault,
 };
 
 #[cfg(feature = "sim")]
-#[doc(hidden)]
 pub use enabled_in_queues::queue_limit;
 
 /// Always the configured limit in a build without the simulator.
 #[cfg(not(feature = "sim"))]
-#[doc(hidden)]
 pub const fn queue_limit(_: &str, configured: u32) -> u32 {
     configured
 }
 
 /// Always false in a build without the simulator.
 #[cfg(not(feature = "sim"))]
-#[doc(hidden)]
 #[inline]
 pub const fn is_routing_fault(_: RoutingFault) -> bool {
     false
@@ -240,7 +229,6 @@ pub const fn is_routing_fault(_: RoutingFault) -> bool {
 
 /// Always false in a build without the simulator.
 #[cfg(not(feature = "sim"))]
-#[doc(hidden)]
 #[inline]
 pub const fn is_queue_fault(_: QueueFault) -> bool {
     false
@@ -277,12 +265,10 @@ mod enabled {
     }
 
     /// Sets or clears the serving fault that is active on this thread.
-    #[doc(hidden)]
     pub fn inject_serving_fault(fault: Option<ServingFault>) {
         IN_SERVING.set(fault);
     }
 
-    #[doc(hidden)]
     pub fn is_serving_fault(fault: ServingFault) -> bool {
         IN_SERVING.get() == Some(fault)
     }
@@ -308,7 +294,6 @@ pub const fn is_channel_fault(_: ChannelFault) -> bool {
 
 /// Always false in a build without the simulator.
 #[cfg(not(feature = "sim"))]
-#[doc(hidden)]
 pub const fn is_serving_fault(_: ServingFault) -> bool {
     false
 }

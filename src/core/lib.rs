@@ -16,11 +16,8 @@
 use troupemq_mqtt as mqtt;
 
 mod allocation;
-#[doc(hidden)]
 pub mod backpressure;
-#[doc(hidden)]
 pub mod bounded_cache;
-mod compat;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod draw;
 pub mod fault_injection;
@@ -29,10 +26,6 @@ pub mod queue;
 pub mod replica;
 pub mod routing;
 pub mod signal;
-#[doc(hidden)]
 pub mod tenant;
-#[doc(hidden)]
 pub mod token_bucket;
 
-#[doc(hidden)]
-pub use compat::plant;

@@ -39,7 +39,6 @@ pub fn may_take(held: u64, wanted: u64, free: u64) -> bool {
 
 /// What a tenant holds of the limits on messages.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Usage {
     pub retained_messages: u64,
     pub retained_bytes: u64,

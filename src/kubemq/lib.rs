@@ -12,7 +12,6 @@
     )
 )]
 
-mod compat;
 #[cfg(feature = "grpc")]
 pub mod grpc;
 mod mqtt;

@@ -26,7 +26,6 @@ use troupemq_mqtt as mqtt;
 
 use crate::report::file::Details;
 
-mod compat;
 mod failure;
 mod limits;
 mod measure;
@@ -37,7 +36,6 @@ mod scene;
 mod traffic;
 mod worker;
 
-pub use compat::*;
 pub use failure::Failure;
 pub use limits::raise_file_limit;
 pub use measure::latency::Times;
@@ -53,7 +51,6 @@ pub use plan::{
     Common, ConnectPace, ConnectPlan, FlowPlan, OfflinePlan, Plan, RetainedPlan, Scene, Shape,
 };
 pub use report::{BUSY_MAX, Figure, LAG_P99_MS_MAX, Outcome, Slice, ToolUse};
-#[doc(hidden)]
 pub use {
     plan::ConnectSteps,
     plan::fleet::FleetPlan,
@@ -116,7 +113,6 @@ pub fn run_pattern(plan: &PatternPlan, observer: &mut dyn Observer) -> Result<Ou
 
 /// Like [`run`], with the start time and the reasons of failures. `logins` is empty, or has the
 /// user name and password of each client of `connect`.
-#[doc(hidden)]
 pub fn record(
     plan: &Plan,
     steps: ConnectSteps,
@@ -127,13 +123,11 @@ pub fn record(
 }
 
 /// Like [`record`], for a scene of KubeMQ's patterns.
-#[doc(hidden)]
 pub fn record_pattern(plan: &PatternPlan) -> Result<RunResult, Failure> {
     dated(|| play_pattern(plan, &mut NoObserver))
 }
 
 /// Like [`record`], for the `fleet` scene. The observer gets `Begin` and `End`.
-#[doc(hidden)]
 pub fn record_fleet(plan: &FleetPlan, observer: &mut dyn Observer) -> Result<RunResult, Failure> {
     plan.check()?;
     raise_file_limit(plan.clients())?;

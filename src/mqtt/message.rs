@@ -90,27 +90,23 @@ impl Message {
     }
 
     /// Bytes this message takes in memory.
-    #[doc(hidden)]
     pub fn memory_bytes(&self) -> usize {
         self.size_bytes() + self.property_overhead_bytes()
     }
 
     /// The memory of the user properties beyond their text.
-    #[doc(hidden)]
     pub fn property_overhead_bytes(&self) -> usize {
         self.user_properties.len() * PROPERTY_OVERHEAD_BYTES
     }
 
     /// A copy for long-term storage. The fields of a received message are slices, which keep their
     /// whole packet or read buffer in memory.
-    #[doc(hidden)]
     #[must_use]
     pub fn detached(&self) -> Self {
         self.detached_with(Bytes::copy_from_slice(&self.payload))
     }
 
     /// Like `detached`, with a payload that has its own allocation.
-    #[doc(hidden)]
     #[must_use]
     pub fn detached_with(&self, payload: Bytes) -> Self {
         let copy = |text: &ByteString| ByteString::from(&**text);

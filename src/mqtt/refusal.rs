@@ -5,7 +5,6 @@ use crate::ReasonCode;
 /// Why a PUBLISH from a client was refused. Unlike a Reason Code, it also exists for MQTT 3 and
 /// QoS 0.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum PublishRefusal {
     NotAuthorized,
     /// The limit on the number or size of retained messages is reached.

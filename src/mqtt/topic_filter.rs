@@ -152,7 +152,6 @@ pub fn covers(permission_filter: &str, requested_filter: &str) -> bool {
 }
 
 /// Whether some topic matches both filters.
-#[doc(hidden)]
 pub fn overlap(a: &str, b: &str) -> bool {
     if a.starts_with('$') != b.starts_with('$') {
         return false;

@@ -32,7 +32,6 @@ pub fn is_bridge_state(topic: &str) -> bool {
 const ENCODED: [(char, &str); 4] = [('%', "%25"), ('+', "%2B"), ('#', "%23"), ('/', "%2F")];
 
 /// Appends a client id or user name as one topic level.
-#[doc(hidden)]
 pub fn encode_level(name: &str, out: &mut String) {
     if !name
         .bytes()
@@ -49,7 +48,6 @@ pub fn encode_level(name: &str, out: &mut String) {
 }
 
 /// The name that `encode_level` turns into this level, if there is one.
-#[doc(hidden)]
 pub fn decode_level(level: &str) -> Option<String> {
     let name = ENCODED
         .iter()
@@ -64,7 +62,6 @@ pub fn decode_level(level: &str) -> Option<String> {
 
 /// Appends a client id or user name to the filter of a permission. In the topics that encode such
 /// names, it is encoded too: the id `a%2Fb` would otherwise get the topic of the client `a/b`.
-#[doc(hidden)]
 pub fn push_name(name: &str, filter: &mut String) {
     if filter.starts_with('$')
         && ["$presence/", "$client-events/"]

@@ -34,7 +34,6 @@ use crate::mqtt::{QoS, ReasonCode, SubscriptionFilter};
 use crate::telemetry::native_metrics::LoginFailure;
 
 use authorization::Authorization;
-#[doc(hidden)]
 pub use authorization::Denial;
 
 /// How long accepted credentials are not checked again, so that a series of calls hashes its
@@ -182,7 +181,6 @@ impl Callers {
 
     /// Gives each caller a prefix. The service must add it to topics and remove it.
     #[must_use]
-    #[doc(hidden)]
     pub fn with_mount_point(self, mount_point: Option<MountPoint>) -> Self {
         Self {
             mount_point,
@@ -450,7 +448,6 @@ impl Caller {
     }
 
     /// The prefix of the caller's topics.
-    #[doc(hidden)]
     pub fn mount_point(&self) -> Option<&str> {
         self.principal.mount_point().map(|it| it.prefix())
     }

@@ -32,7 +32,6 @@ impl InternalClient {
         &self.node
     }
 
-    #[doc(hidden)]
     pub fn cluster_events(&self) -> &ClusterEvents {
         &self.cluster_events
     }

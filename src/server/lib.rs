@@ -21,17 +21,13 @@ use troupemq_telemetry::{self as telemetry, warn_limited};
 pub mod actor;
 pub mod addon;
 pub mod caller;
-mod compat;
 pub mod consumer;
 pub mod internal_client;
 pub mod listener;
-#[doc(hidden)]
 pub mod presence;
-#[doc(hidden)]
 pub mod refused_reloads;
 pub mod reload;
 pub mod service;
 pub mod settings;
 pub mod sys_topics;
-#[doc(hidden)]
 pub mod tls_expiry;

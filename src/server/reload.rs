@@ -26,7 +26,6 @@ pub fn request() {
 
 /// Blocks for `period`, or until there are more requests than `seen`, which it updates. Returns
 /// whether there was a new request.
-#[doc(hidden)]
 pub fn wait_for_request(seen: &mut u64, period: Duration) -> bool {
     let mut count = COUNT.lock();
     COUNTED.wait_while_for(&mut count, |count| *count == *seen, period);
@@ -40,7 +39,6 @@ pub async fn next_check(period: Duration) {
 
 /// Runs `check` on a blocking thread after each [`next_check`], until the future is dropped or
 /// `check` panics.
-#[doc(hidden)]
 pub async fn poll(period: Duration, mut check: impl FnMut() + Send + 'static) {
     loop {
         next_check(period).await;
@@ -54,7 +52,6 @@ pub async fn poll(period: Duration, mut check: impl FnMut() + Send + 'static) {
 }
 
 /// Whether one reloader refused the last change of its files.
-#[doc(hidden)]
 pub struct ReloadStatus {
     kind: &'static str,
     is_refused: bool,
@@ -96,7 +93,6 @@ pub(crate) fn refused_kinds() -> Vec<String> {
 
 /// File metadata that changes when the content or the permissions do. Symbolic links are followed,
 /// so a swapped Kubernetes secret is detected.
-#[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct FileState {
     modified: (i64, i64),

@@ -29,16 +29,13 @@ use troupemq_core::{lazy_box, signal};
 use troupemq_mqtt as mqtt;
 
 pub mod auth;
-#[doc(hidden)]
 pub mod authorization;
-mod compat;
 mod connection;
 mod handshake;
 mod interface;
 pub mod kubemq;
 mod limits;
 pub mod machine;
-#[doc(hidden)]
 pub mod mount;
 mod outbound;
 
@@ -54,15 +51,11 @@ pub use effect::{
     AckOutcome, Effect, End, Registered, Registration, Subscription, Ticket, TooLarge,
     WillRegistration,
 };
-#[doc(hidden)]
 pub use interface::activity::{Activity, Denial, Fault, FaultKind, RefusedDelivery, Reports};
 pub use interface::auth_input::{AuthInput, Stage};
 pub use lazy_box::LazyBox;
 pub use limits::alias_memory::AliasMemory;
 pub use machine::{Machine, Now};
-#[doc(hidden)]
 pub use outbound::refused::{KeptMemory, KeptMessage};
 pub use settings::{KeepAlivePolicy, RefuseConnections, ServerReference, SessionSettings};
 
-#[doc(hidden)]
-pub use compat::{Evidence, Seldom};

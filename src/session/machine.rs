@@ -104,7 +104,6 @@ impl Machine {
 
     /// Gives a client that announces a Receive Maximum above `max_inflight` that send window, up to
     /// `max`.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_announced_window_max(self, max: u16) -> Self {
         Self {
@@ -114,7 +113,6 @@ impl Machine {
     }
 
     /// Makes the machine discard a denied message or Will, instead of ending the connection.
-    #[doc(hidden)]
     #[must_use]
     pub fn refusing_denied_publishes(mut self, is_on: bool) -> Self {
         self.switches.set(Switch::RefuseDeniedPublish, is_on);
@@ -122,7 +120,6 @@ impl Machine {
     }
 
     /// Makes the machine read `$queue/t` as `$share/$queue/t`.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_queue_prefix(mut self, is_on: bool) -> Self {
         self.switches.set(Switch::QueuePrefix, is_on);
@@ -172,13 +169,11 @@ impl Machine {
     }
 
     /// The denials and the fault since the last call, if there are any.
-    #[doc(hidden)]
     pub fn take_reports(&mut self) -> Option<Reports> {
         self.reports.get().is_some().then(|| self.reports.take())
     }
 
     /// `None` unless connected.
-    #[doc(hidden)]
     pub fn activity(&self) -> Option<Activity> {
         let State::Connected(connected) = &self.state else {
             return None;
@@ -191,7 +186,6 @@ impl Machine {
     }
 
     /// The topic that the client has set for a Topic Alias.
-    #[doc(hidden)]
     pub fn aliased_topic(&self, alias: u16) -> Option<ByteString> {
         let State::Connected(connected) = &self.state else {
             return None;
@@ -266,7 +260,6 @@ impl Machine {
 
     /// Like `handle_packet`. With `is_bridged`, a bridge names the topic of the PUBLISH or of the
     /// Will, so it may begin with `$`.
-    #[doc(hidden)]
     pub fn handle_classified_packet(
         &mut self,
         packet: Packet,
@@ -500,7 +493,6 @@ impl Machine {
     }
 
     /// Sets whether acknowledgements with Quota exceeded name the cluster's memory as their cause.
-    #[doc(hidden)]
     pub fn set_memory_full(&mut self, is_full: bool) {
         if let State::Connected(connected) = &mut self.state {
             connected.peer.is_memory_full = is_full;
@@ -553,7 +545,6 @@ impl Machine {
     }
 
     /// The source of a message that is in flight to the client.
-    #[doc(hidden)]
     pub fn source_of(&self, packet_id: PacketId) -> Option<&Source> {
         let State::Connected(connected) = &self.state else {
             return None;
@@ -606,7 +597,6 @@ impl Machine {
     ///
     /// Returns false and changes nothing if the packet is larger than `max_bytes`, may get a Topic
     /// Alias, or is not the only effect of the delivery. Use `deliver` then.
-    #[doc(hidden)]
     #[must_use]
     pub fn encode_delivery(
         &mut self,
@@ -635,7 +625,6 @@ impl Machine {
 
     /// Keeps the message of the last PUBLISH with QoS 1 or 2 that was not from `Source::Queue`,
     /// until the client accepts or refuses it.
-    #[doc(hidden)]
     pub fn keep_last_sent(&mut self, message: KeptMessage) {
         if let State::Connected(connected) = &mut self.state {
             connected.outbound.keep_last_sent(message);

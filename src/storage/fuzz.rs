@@ -27,7 +27,6 @@ pub fn stored_record(data: &[u8]) {
 }
 
 /// The first byte selects the format, and the second is a parameter for it.
-#[doc(hidden)]
 pub fn stored_file(data: &[u8]) {
     let [format, parameter, content @ ..] = data else {
         return;

@@ -70,7 +70,6 @@
 
 use troupemq_telemetry as telemetry;
 
-mod compat;
 mod directory;
 mod engine;
 mod file_log;
@@ -84,7 +83,6 @@ pub mod store;
 mod wal;
 
 pub use directory::{access, identity};
-#[doc(hidden)]
 pub use interface::repair;
 pub use interface::{error, log, space, state, stats};
 pub use offline::{check, lost_tail, recover};
@@ -92,7 +90,6 @@ pub use offline::{check, lost_tail, recover};
 pub use directory::required_release::RequiredRelease;
 pub use error::StorageError;
 pub use identity::Identity;
-#[doc(hidden)]
 pub use interface::damage::Damage;
 pub use log::LogStore;
 pub use space::{DiskSpace, Volume};

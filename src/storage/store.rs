@@ -36,7 +36,6 @@ use crate::telemetry::Histogram;
 use crate::wal::Wal;
 use quarantine::Quarantine;
 
-#[doc(hidden)]
 pub use file_check::{CheckedFiles, FileCheck};
 
 /// `persistence/mode`.
@@ -57,7 +56,6 @@ pub trait SimulatedDisk: Send + Sync {
     fn state(&self, group: u16) -> Option<Arc<dyn StateStore>>;
     /// Removes the entries and the purge mark of a group's log, and keeps its vote. Durable on
     /// return.
-    #[doc(hidden)]
     fn clear_log(&self, group: u16) -> Result<(), StorageError> {
         Err(StorageError::Engine(format!(
             "this disk cannot clear the log of group {group}"
@@ -189,7 +187,6 @@ impl Storage {
     }
 
     /// Like `open`, but damaged data is refused only if `repairs` allows nothing better.
-    #[doc(hidden)]
     pub fn open_repairing(
         path: &Path,
         mode: Mode,
@@ -401,7 +398,6 @@ impl Storage {
     }
 
     /// Like `set_bootstrap_vote`, but an earlier vote stays. Returns the node that holds the vote.
-    #[doc(hidden)]
     pub fn cast_bootstrap_vote(&self, candidate: String) -> Result<String, StorageError> {
         self.change_identity(|identity, _| {
             Ok(identity.promised_to.get_or_insert(candidate).clone())
@@ -511,7 +507,6 @@ impl Storage {
 
     /// Frees all that it can until a snapshot of `bytes` fits. Returns
     /// `DiskSpace::snapshot_room_bytes`. Blocks on the disk.
-    #[doc(hidden)]
     pub fn make_room(&self, bytes: u64) -> Result<u64, StorageError> {
         let room = || {
             self.disk_space()
@@ -535,7 +530,6 @@ impl Storage {
 
     /// The free bytes of the volume, or the maximum without one. It does not wait for the
     /// databases.
-    #[doc(hidden)]
     pub fn free_bytes(&self) -> u64 {
         match &self.backend {
             Backend::Memory(_) => u64::MAX,
@@ -546,7 +540,6 @@ impl Storage {
     }
 
     /// The disk space of the old copies that `storage recover` left. Blocks on the disk.
-    #[doc(hidden)]
     pub fn set_aside_bytes(&self) -> u64 {
         if let Backend::File(files) = &self.backend {
             crate::directory::set_aside_bytes(&files.path)
@@ -592,7 +585,6 @@ impl Storage {
 
     /// Whether a damaged log entry was found since the last call. The logs should then be purged,
     /// which removes it.
-    #[doc(hidden)]
     pub fn needs_purge(&self) -> bool {
         matches!(&self.backend, Backend::File(files) if files.wal.needs_purge.swap(false, Ordering::Relaxed))
     }
@@ -632,13 +624,11 @@ impl Storage {
     }
 
     /// Poisons the storage, because a group's state is damaged beyond the repair of single records.
-    #[doc(hidden)]
     pub fn stop_for_damage(&self, damage: &StorageError) {
         self.health.poison(damage);
     }
 
     /// Whether the node is known to be its cluster's only member.
-    #[doc(hidden)]
     pub fn is_alone(&self) -> bool {
         self.identity.lock().is_alone()
     }

@@ -7,7 +7,6 @@ use super::system::cpu_statistics;
 
 /// Totals since the control group was created.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct CpuThrottling {
     /// The periods in which the group ran under its limit.
     pub periods: u64,

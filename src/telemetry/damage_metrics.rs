@@ -5,7 +5,6 @@ use prometheus::{IntCounter, IntGauge, Registry};
 use super::native_metrics::{added, counter};
 
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct DamageMetrics {
     pub damaged: IntGauge,
     pub repaired_total: IntCounter,

@@ -6,7 +6,6 @@ use super::native_metrics::{added, counter};
 
 /// The gauges are 0 on a node without a data volume.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct DiskMetrics {
     pub size_bytes: IntGauge,
     pub free_bytes: IntGauge,
@@ -15,7 +14,6 @@ pub struct DiskMetrics {
     pub low: IntGauge,
     pub full: IntGauge,
     pub refused_messages_total: IntCounter,
-    #[doc(hidden)]
     pub grace_room_bytes: IntGaugeVec,
 }
 

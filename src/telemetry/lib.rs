@@ -18,12 +18,8 @@ use troupemq_mqtt as mqtt;
 pub mod addon_counter;
 mod backlog_metrics;
 mod bind_advice;
-mod compat;
-#[doc(hidden)]
 pub mod cpu_throttling;
-#[doc(hidden)]
 pub mod damage_metrics;
-#[doc(hidden)]
 pub mod delay_metrics;
 pub mod disk_metrics;
 mod distribution;
@@ -45,7 +41,6 @@ mod per_thread;
 mod process;
 pub mod rate_limited;
 mod recent;
-#[doc(hidden)]
 pub mod refusal_metrics;
 mod summary;
 mod system;
@@ -63,8 +58,5 @@ pub use node_metrics::{DiskSample, PeerLinkSample};
 pub use packet_type::{IncomingPacket, OutgoingPacket};
 pub use rate_limited::RateLimited;
 pub use system::memory_limit_bytes;
-#[doc(hidden)]
 pub use system::{MemoryUse, memory_use};
 
-#[doc(hidden)]
-pub use compat::{Tally, own, tally, vitals};

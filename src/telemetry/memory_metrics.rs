@@ -6,7 +6,6 @@ use super::native_metrics::added;
 
 /// The memory budget of a node and its use, in bytes.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct MemoryMetrics {
     pub budget: IntGauge,
     pub queues_used: IntGauge,
@@ -14,17 +13,11 @@ pub struct MemoryMetrics {
     pub hub_inboxes_used: IntGauge,
     pub storing_used: IntGauge,
     pub allocated: IntGauge,
-    #[doc(hidden)]
     pub limit: IntGauge,
-    #[doc(hidden)]
     pub mark: IntGauge,
-    #[doc(hidden)]
     pub used: IntGauge,
-    #[doc(hidden)]
     pub counted: IntGaugeVec,
-    #[doc(hidden)]
     pub full: IntGauge,
-    #[doc(hidden)]
     pub refusals_total: IntCounter,
 }
 

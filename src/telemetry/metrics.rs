@@ -36,16 +36,12 @@ pub struct Metrics {
     pub memory: MemoryMetrics,
     /// `troupemq_disk_*` metrics.
     pub disk: DiskMetrics,
-    #[doc(hidden)]
     pub damage: DamageMetrics,
-    #[doc(hidden)]
     pub refusals: RefusalMetrics,
     /// Dead messages without the broker's own events, as the console counts them. Only the status
     /// page shows it.
-    #[doc(hidden)]
     pub dead_without_events: std::sync::atomic::AtomicI64,
     /// Messages that were removed together from a queue. `dropped.count` does not include them.
-    #[doc(hidden)]
     pub removed_in_bulk: std::sync::atomic::AtomicI64,
     packets: PacketCounts,
     /// Client traffic in bytes, indexed by `READ` and `WRITTEN`.
@@ -232,7 +228,6 @@ impl Metrics {
 
     /// Like `dropped_because`. It also counts a message that its receiver may not read as removed,
     /// and has a counter for refusals.
-    #[doc(hidden)]
     pub fn dropped(&self, dropped: &crate::signal::Dropped) {
         if dropped.is_refused() {
             return self.vitals.deliveries_refused_total.inc();
@@ -246,7 +241,6 @@ impl Metrics {
     }
 
     /// Counts queued messages that were removed undelivered. Call it once in the cluster.
-    #[doc(hidden)]
     pub fn removed(&self, removal: &Removal) {
         self.count_removed(removal.reason, removal.messages);
         self.removed_in_bulk.fetch_add(
@@ -255,7 +249,6 @@ impl Metrics {
         );
     }
 
-    #[doc(hidden)]
     pub fn count_removed(&self, reason: RemovalReason, messages: u64) {
         self.removed
             .with_label_values(&[reason.label()])

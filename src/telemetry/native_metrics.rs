@@ -427,7 +427,6 @@ impl NativeMetrics {
     }
 
     /// The refused logins of all causes.
-    #[doc(hidden)]
     pub fn login_failures(&self) -> u64 {
         LoginFailure::ALL
             .iter()
@@ -447,7 +446,6 @@ impl NativeMetrics {
     }
 
     /// Raises the counter of refills to the storage's total.
-    #[doc(hidden)]
     pub fn set_refills(&self, refills: u64) {
         self.storage_refills_total
             .inc_by(refills.saturating_sub(self.storage_refills_total.get()));
@@ -478,7 +476,6 @@ impl NativeMetrics {
     }
 
     /// Counts several failed shard commands.
-    #[doc(hidden)]
     pub fn add_submit_failures(&self, failure: SubmitFailure, commands: u64) {
         self.submit_failures_total
             .with_label_values(&[failure.label()])

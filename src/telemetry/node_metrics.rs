@@ -56,7 +56,6 @@ pub struct NodeMetrics {
     quorum_margin: IntGauge,
     unreachable_voters: IntGauge,
     version: VersionMetrics,
-    #[doc(hidden)]
     pub delays: DelayMetrics,
     shard_clock_skew: GaugeVec,
     shard_stored_bytes: IntGaugeVec,
@@ -67,11 +66,8 @@ pub struct NodeMetrics {
     /// Publishes refused under the queue strategy `reject`, before they were submitted.
     pub queue_full_refusals_total: IntCounter,
     /// Publishers that wait, by receiver. A series exists only while its receiver holds them back.
-    #[doc(hidden)]
     pub backpressure_waiting_publishers: IntGaugeVec,
-    #[doc(hidden)]
     pub backpressure_releases_total: IntCounter,
-    #[doc(hidden)]
     pub backpressure_early_drops_total: IntCounter,
     link_up: IntGaugeVec,
     link_encrypted: IntGaugeVec,
@@ -293,7 +289,6 @@ impl NodeMetrics {
     }
 
     /// `awaited` names the members that an unfinished upgrade waits for.
-    #[doc(hidden)]
     pub fn set_cluster_version(
         &self,
         version: u16,
@@ -304,7 +299,6 @@ impl NodeMetrics {
     }
 
     /// Sets the backlog of each declared shared subscription, by its full name.
-    #[doc(hidden)]
     pub fn set_backlogs(&self, backlogs: BTreeMap<String, i64>) {
         self.backlogs.set(backlogs);
     }
@@ -346,7 +340,6 @@ impl NodeMetrics {
         );
     }
 
-    #[doc(hidden)]
     pub fn set_sent_frames(&self, total: u64) {
         self.frames_sent_total
             .inc_by(total.saturating_sub(self.frames_sent_total.get()));

@@ -23,7 +23,6 @@ impl RateLimited {
     }
 
     /// Admits up to `burst` events at once, and regains one of them per interval.
-    #[doc(hidden)]
     pub const fn with_burst(interval: Duration, burst: u32) -> Self {
         let early_max = burst.saturating_sub(1);
         Self {

@@ -6,7 +6,6 @@ use super::native_metrics::added;
 use crate::signal::refusal::RefusalCause;
 
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct RefusalMetrics {
     /// In the order of `RefusalCause::ALL`.
     by_cause: [IntCounter; RefusalCause::ALL.len()],

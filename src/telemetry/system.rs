@@ -28,7 +28,6 @@ pub fn memory_limit_bytes() -> Option<u64> {
 
 /// The memory that the process cannot do without, and its limit.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct MemoryUse {
     /// The limit of the control group, or else the machine's memory.
     pub limit_bytes: u64,

@@ -152,7 +152,6 @@ impl Broker {
 
     /// Like [`Self::start_configured`] without a file, and serves the REST API and the console on
     /// `console`. If that port is taken, they use a free one.
-    #[doc(hidden)]
     pub async fn start_with_console(
         config: Arc<Config>,
         console: SocketAddr,

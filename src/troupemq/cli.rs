@@ -2,7 +2,6 @@
 
 pub mod bench;
 pub mod cluster;
-mod compat;
 pub mod health;
 mod help;
 pub mod import;

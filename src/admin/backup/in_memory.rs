@@ -15,7 +15,6 @@ use super::restore::{self, Source};
 
 /// The result of a restore that has reached its end.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct Restored {
     pub restored: Counts,
     pub skipped: Counts,

@@ -12,7 +12,6 @@ mod file;
 mod folder;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzz;
-#[doc(hidden)]
 pub mod in_memory;
 mod job;
 mod large_items;
@@ -33,13 +32,11 @@ use actix_web::web::Data;
 use troupemq_server::service::ServiceContext;
 use utoipa::OpenApi;
 
-#[doc(hidden)]
 pub use self::schedule::ScheduleSettings;
 use crate::rest::Module;
 
 /// Checks a downloaded backup. The cluster may run a later release, so items and other format
 /// versions are not checked.
-#[doc(hidden)]
 pub fn verify_checksum(path: &std::path::Path) -> std::io::Result<()> {
     match file::Archive::open(std::fs::File::open(path)?)
         .and_then(|archive| archive.verify_checksum(|_| Ok(())))

@@ -8,7 +8,6 @@ use crate::rest::model::Timestamp;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct Backup {
     #[schema(example = "20200506-081317")]
     pub id: String,
@@ -44,7 +43,6 @@ pub struct Backup {
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct RestoredUsers {
     pub count: u64,
     /// The first 100, each cut to 256 bytes. The log of the node with the backup names all.
@@ -53,7 +51,6 @@ pub struct RestoredUsers {
 
 /// Items of one kind that a restore has left out for one reason.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct LeftOut {
     pub kind: ItemKind,
     pub reason: LeftOutReason,
@@ -66,7 +63,6 @@ pub struct LeftOut {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
-#[non_exhaustive]
 pub enum ItemKind {
     Session,
     Subscription,
@@ -89,7 +85,6 @@ pub enum ItemKind {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
-#[non_exhaustive]
 pub enum LeftOutReason {
     /// The cluster has something newer in the item's place. Every other reason fails the restore.
     Superseded,
@@ -104,7 +99,6 @@ pub enum LeftOutReason {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
-#[non_exhaustive]
 pub enum BackupState {
     InProgress,
     Completed,
@@ -121,7 +115,6 @@ impl BackupState {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct BackupProgress {
     pub phase: BackupPhase,
     /// Of this phase.
@@ -131,7 +124,6 @@ pub struct BackupProgress {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
-#[non_exhaustive]
 pub enum BackupPhase {
     Exporting,
     Verifying,
@@ -140,7 +132,6 @@ pub enum BackupPhase {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct BackupCounts {
     pub sessions: u64,
     pub subscriptions: u64,

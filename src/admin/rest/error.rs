@@ -41,7 +41,6 @@ impl ApiError {
         Self::new(StatusCode::NOT_FOUND, "Resource not found", detail)
     }
 
-    #[doc(hidden)]
     pub fn is_not_found(&self) -> bool {
         self.status == StatusCode::NOT_FOUND.as_u16()
     }

@@ -18,14 +18,11 @@ use actix_web::web::ServiceConfig;
 use utoipa::openapi::OpenApi;
 
 pub use access::{Access, Caller, Operator};
-#[doc(hidden)]
 pub use access::{AdminSocket, IdentityProvider, StartProvider, may_view};
-#[doc(hidden)]
 pub use api::Api;
 pub use error::ApiError;
 pub use extract::{BODY_BYTES_MAX, Body, Params};
 pub use routes::channels::{ChannelAdmin, Pending, routes as channel_routes};
-#[doc(hidden)]
 pub use routes::paging::{After, LIMIT_MAX, Limit, page};
 
 /// Routes, and their part of the OpenAPI document.

@@ -46,7 +46,6 @@ pub trait NodeControl: Send + Sync + 'static {
     fn diagnostics(&self) -> Vec<(String, String)>;
 
     /// Whether the configuration turns off the broker's own topics with this first level.
-    #[doc(hidden)]
     fn is_topic_off(&self, _level: &str) -> bool {
         false
     }

@@ -35,7 +35,6 @@ fn digest_of(key: &str) -> Digest {
 }
 
 impl Cursor {
-    #[doc(hidden)]
     pub fn after(key: &str) -> Self {
         Self {
             start: key
@@ -52,7 +51,6 @@ impl Cursor {
 
     /// The key. If it was cut, `candidates` must return the list's keys that begin with the given
     /// text, and the cursor is valid only while its item exists.
-    #[doc(hidden)]
     pub fn key(
         &self,
         candidates: impl FnOnce(&str) -> Vec<ByteString>,

@@ -10,7 +10,6 @@ mod audit;
 mod authorization;
 pub(crate) mod bans;
 mod clients;
-mod compat;
 mod connectors;
 mod control;
 mod cursor;
@@ -33,7 +32,6 @@ pub(crate) mod users;
 
 #[cfg(any(test, feature = "fuzzing"))]
 pub use users::import::fuzz;
-#[doc(hidden)]
 pub use users::import::logins::plain_logins;
 
 use std::path::PathBuf;
@@ -59,9 +57,7 @@ pub use clients::{ClientSearch, parse_network};
 pub use control::{ClusterCommand, NodeControl};
 pub use cursor::Cursor;
 pub(crate) use diagnosis::list::{FindingSearch, RecentFindings};
-#[doc(hidden)]
 pub use files::replace as replace_file;
-#[doc(hidden)]
 pub use queue_limit::QueueLimit;
 pub use queues::QueueOwner;
 pub(crate) use queues::group_id;

@@ -7,7 +7,6 @@ use crate::rest::model::Timestamp;
 
 /// What a stored queue does with a further message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum QueueLimit {
     NotReached,
     /// It takes messages beyond its limit until this time.

@@ -226,7 +226,6 @@ impl Admin {
     }
 
     /// Like [`Self::fullest_queues`], from replicas that may be behind. It needs no majority.
-    #[doc(hidden)]
     pub async fn fullest_known_queues(&self, limit: usize) -> Result<Page<QueueItem>, ApiError> {
         let mut page = self
             .ask_all::<Vec<QueueItem>>(&Request::FullestQueues(limit))
@@ -270,7 +269,6 @@ impl Admin {
     }
 
     /// Adds the ends of the queues' grace periods.
-    #[doc(hidden)]
     pub fn with_grace_ends(&self, page: Page<QueueItem>) -> Page<ListedQueue> {
         let end_of = |queue: &QueueItem| {
             let owner = match queue.kind {

@@ -29,7 +29,6 @@ thread_local! {
 ///
 /// It has one thread for each shard, up to half of the cores. A shard's tasks run in turn, so a
 /// second thread would only be woken to share them.
-#[doc(hidden)]
 pub fn raft_runtime(shards: u16, cores: usize) -> io::Result<Runtime> {
     Builder::new_multi_thread()
         .worker_threads(usize::from(shards).min(cores / 2).max(1))
@@ -74,7 +73,6 @@ pub async fn blocking<R: Send + 'static>(
 
 /// Like `blocking`, for reads of queued messages. A cached read uses the CPU throughout, and at the
 /// same priority it would delay the acknowledgements and flushes that every client waits for.
-#[doc(hidden)]
 pub async fn blocking_read<R: Send + 'static>(
     work: impl FnOnce() -> R + Send + 'static,
 ) -> Result<R, JoinError> {

@@ -6,7 +6,6 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use tokio::time;
 
 pub(crate) use super::tick::TICK;
-#[doc(hidden)]
 pub use super::tick::{sleep_until_aligned, start_tick};
 
 /// Wall clock, milliseconds since 1970.
@@ -26,7 +25,6 @@ pub fn wall_ms() -> u64 {
 }
 
 /// Wall clock, nanoseconds since 1970.
-#[doc(hidden)]
 #[expect(
     clippy::disallowed_methods,
     reason = "this module is the only place that reads the wall clock"
@@ -56,7 +54,6 @@ pub fn monotonic_ms() -> u64 {
 }
 
 /// The pause of a periodic poll. See [`aligned_deadline`].
-#[doc(hidden)]
 pub fn sleep_aligned(period: Duration) -> impl Future<Output = ()> + Send {
     sleep_until_aligned(aligned_deadline(period))
 }
@@ -65,7 +62,6 @@ pub fn sleep_aligned(period: Duration) -> impl Future<Output = ()> + Send {
 ///
 /// Within ten rounds the deadlines reach the multiples of `period` since a common origin. Polls
 /// with the same period, or a multiple of it, then share one wake-up of their thread.
-#[doc(hidden)]
 pub fn aligned_deadline(period: Duration) -> time::Instant {
     // The first call sets the origin, so it is read before the time.
     let origin = origin();

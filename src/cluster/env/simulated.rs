@@ -60,7 +60,6 @@ thread_local! {
 
 /// Makes the current `blocking` call return only when `flushed` resolves. A stalled disk calls
 /// this, because it cannot block the simulator's only thread.
-#[doc(hidden)]
 pub fn block_until(flushed: oneshot::Receiver<()>) {
     FLUSHED.set(Some(flushed));
 }

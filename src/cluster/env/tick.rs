@@ -43,7 +43,6 @@ impl Drop for Registration {
 }
 
 /// Gives the current runtime a tick for the rest of its life. Its clock must not be paused.
-#[doc(hidden)]
 pub fn start_tick() {
     let timer = match new_timer() {
         Ok(timer) => timer,
@@ -61,7 +60,6 @@ pub fn start_tick() {
 }
 
 /// Like tokio's `sleep_until`, for a deadline from `clock::aligned_deadline`.
-#[doc(hidden)]
 pub async fn sleep_until_aligned(deadline: Instant) {
     match subscribe(deadline) {
         Some(tick) => tick.await,

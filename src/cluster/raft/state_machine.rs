@@ -58,7 +58,6 @@ pub trait Machine: Send + Sync + 'static {
     /// Applies an entry. Its events and outcomes are held back until `publish`.
     fn apply(&self, index: u64, payload: &Payload);
     /// Whether applying an entry may take long, although the entry is small.
-    #[doc(hidden)]
     fn may_block(&self, _payload: &Payload) -> bool {
         false
     }
@@ -116,7 +115,6 @@ impl AppliedMarker {
 }
 
 /// See `storage::repair::PurgeMarkOf`. A dropped copy holds no entry.
-#[doc(hidden)]
 pub fn purge_mark_of(applied: &[u8]) -> Option<(u64, bytes::Bytes)> {
     let (marker, is_dropped) = AppliedMarker::decode(applied).ok()?;
     let log_id = marker.log_id.filter(|_| !is_dropped)?;

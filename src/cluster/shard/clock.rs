@@ -186,7 +186,6 @@ impl ShardClock {
     }
 
     /// The shard's time now, if this node has measured it.
-    #[doc(hidden)]
     pub fn measured_ms(&self) -> Option<u64> {
         let estimate = self.estimate.lock();
         let offset = estimate.latest.and(estimate.earliest)?;

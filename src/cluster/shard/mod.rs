@@ -228,7 +228,6 @@ impl Shard {
     }
 
     /// See `State::footprint`.
-    #[doc(hidden)]
     pub fn footprint(&self) -> Footprint {
         *self.footprint.lock()
     }

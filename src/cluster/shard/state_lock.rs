@@ -11,7 +11,6 @@ use crate::env::blocking::in_place;
 const BRIEF: Duration = Duration::from_millis(5);
 
 /// A lock that does not stop the Raft thread while a long apply or an installation holds it.
-#[doc(hidden)]
 pub struct StateLock<T>(RwLock<T>);
 
 impl<T> StateLock<T> {

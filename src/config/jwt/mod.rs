@@ -123,7 +123,6 @@ pub struct Loaded {
 
 impl Loaded {
     /// Returns the error if no key can verify a token with one of the accepted `algorithms`.
-    #[doc(hidden)]
     pub fn algorithm_error(&self, algorithms: &[Algorithm]) -> Option<String> {
         let has_key = |algorithm: &Algorithm| self.keys.iter().any(|key| key.serves(*algorithm));
         if algorithms.is_empty() || algorithms.iter().any(has_key) {

@@ -8,7 +8,6 @@ use crate::mqtt::topic_filter;
 
 /// The rules of an ACL file. Each list has its `deny` rules first.
 #[derive(Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Acl {
     /// The `topic` lines before the first `user` line, for clients without a user name.
     pub anonymous: Vec<AclRule>,
@@ -18,7 +17,6 @@ pub struct Acl {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct AclRule {
     pub access: Access,
     pub filter: Box<str>,

@@ -9,7 +9,6 @@ use std::borrow::Cow;
 use std::path::{Path, PathBuf};
 
 pub use acl::{Access, Acl, AclRule};
-#[doc(hidden)]
 pub use passwords::hash as parse_hash;
 pub use passwords::{PasswordHash, Passwords};
 
@@ -24,7 +23,6 @@ const DIAGNOSTICS_MAX: usize = 20;
 
 /// The settings of `<mosquitto-access>`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct MosquittoAccess {
     /// The first that covers a listener applies to it.
     pub policies: Vec<Policy>,
@@ -44,7 +42,6 @@ impl MosquittoAccess {
 
 /// Mosquitto's security options for some listeners.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Policy {
     /// Empty means all listeners.
     pub listener_names: Vec<String>,
@@ -54,7 +51,6 @@ pub struct Policy {
     pub allows_nothing: bool,
     pub allow_anonymous: bool,
     pub use_identity_as_username: bool,
-    #[doc(hidden)]
     pub use_username_as_clientid: bool,
     pub client_id_prefix: Option<String>,
     /// The files are not polled for changes.
@@ -95,7 +91,6 @@ impl Policy {
 
 /// The contents of the files of a [`Policy`].
 #[derive(Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct PolicyFiles {
     pub passwords: Option<Passwords>,
     pub acl: Option<Acl>,

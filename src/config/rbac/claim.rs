@@ -52,11 +52,9 @@ pub fn permissions(claim: &Value) -> Result<Vec<Permission>, ClaimError> {
 }
 
 /// The member of a token or of a login's answer that has EMQX's rules.
-#[doc(hidden)]
 pub const EMQX_ACL: &str = "acl";
 
 /// EMQX's rules can deny, so ignoring them could allow too much. Such a login must be refused.
-#[doc(hidden)]
 pub fn has_emqx_acl(login: &Map<String, Value>) -> bool {
     login.get(EMQX_ACL).is_some_and(|rules| !rules.is_null())
 }

@@ -299,7 +299,6 @@ fn verifier(scram: &Node<'_>, key_len: usize) -> Option<ScramVerifier> {
 
 impl Hash {
     /// Parses `base64(salt):iterations:base64(hash)`.
-    #[doc(hidden)]
     pub fn parse(text: &str) -> Option<Self> {
         let [salt, iterations, hash] = text.split(':').collect::<Vec<_>>()[..] else {
             return None;
@@ -316,7 +315,6 @@ impl Hash {
 
 impl ScramVerifier {
     /// Parses `iterations:base64(salt):base64(StoredKey):base64(ServerKey)`.
-    #[doc(hidden)]
     pub fn parse(text: &str, key_len: usize) -> Option<Self> {
         let [iterations, salt, stored_key, server_key] = text.split(':').collect::<Vec<_>>()[..]
         else {

@@ -68,7 +68,6 @@ pub fn from_json(value: &Value) -> Result<(Permission, Option<String>), String> 
 ///
 /// # Errors
 /// The placeholder, with the allowed ones.
-#[doc(hidden)]
 pub fn check_placeholders(topic: &str) -> Result<(), String> {
     let mut unknown = Vec::new();
     Template::parse(topic, &mut unknown);

@@ -6,7 +6,6 @@ pub mod claim;
 pub mod credentials;
 mod elements;
 mod extension;
-#[doc(hidden)]
 pub mod json;
 mod reader;
 mod template;
@@ -50,7 +49,6 @@ pub struct FileRbacSettings {
 
 impl FileRbacSettings {
     /// Settings for no folder and no listener.
-    #[doc(hidden)]
     pub fn detached() -> Self {
         Self {
             folder: PathBuf::new(),
@@ -122,7 +120,6 @@ pub fn load(settings: &FileRbacSettings) -> Result<Loaded, Vec<Diagnostic>> {
 ///
 /// # Errors
 /// The mistakes in the file.
-#[doc(hidden)]
 pub fn parse(raw: Vec<u8>, settings: &FileRbacSettings) -> Result<Loaded, Vec<Diagnostic>> {
     let report = Report::new(&settings.credentials.display().to_string());
     let credentials = credentials::parse(&raw, settings, &report);

@@ -228,7 +228,6 @@ impl<'a> View<'a> {
 
     /// Reports an error that fails `troupemq config check`, but neither a start nor a reload. It is
     /// for a mistake with which a released version starts.
-    #[doc(hidden)]
     pub fn non_fatal_error(&self, message: &str) {
         let message = || message.to_owned();
         self.report()

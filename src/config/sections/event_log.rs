@@ -20,7 +20,6 @@ pub struct EventLogSettings {
 
 impl EventLogSettings {
     /// The default is inside the data directory, so that nodes on one machine have separate logs.
-    #[doc(hidden)]
     pub fn folder_in(&self, data: &Path) -> PathBuf {
         self.folder.clone().unwrap_or_else(|| data.join("log"))
     }

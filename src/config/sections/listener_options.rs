@@ -14,7 +14,6 @@ use crate::web;
 /// Further settings of one listener. See
 /// [`Config::listener_options`](crate::Config::listener_options).
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ListenerOptions {
     pub topic_grammar: TopicGrammar,
     /// Whether a listener on `::` refuses IPv4.
@@ -33,15 +32,11 @@ pub struct ListenerOptions {
     /// valid now.
     pub requires_valid_root: bool,
     /// The time between WebSocket pings. `None` sends none.
-    #[doc(hidden)]
     pub ping_interval: Option<Duration>,
-    #[doc(hidden)]
     pub mount_point: Option<MountPoint>,
     /// Whether a client ID names the same session under every prefix.
-    #[doc(hidden)]
     pub shares_client_ids: bool,
     /// The most connections with one prefix in the cluster.
-    #[doc(hidden)]
     pub connections_per_mount_point_max: Option<usize>,
     /// If it is empty, `default_origins` applies.
     allowed_origins: Vec<String>,
@@ -120,7 +115,6 @@ pub struct Network {
 
 impl Network {
     /// The rule for `<trusted-proxies>` in the section of an HTTP service.
-    #[doc(hidden)]
     pub fn trusted_proxies_rule() -> Rule {
         Rule::text(
             "trusted-proxies/proxy",
@@ -132,7 +126,6 @@ impl Network {
     }
 
     /// Reads the `<trusted-proxies>` inside `parent`.
-    #[doc(hidden)]
     pub fn read_trusted_proxies(parent: &View<'_>) -> Vec<Self> {
         let proxies = parent.at("trusted-proxies");
         if proxies.exists() && proxies.all("proxy").is_empty() {

@@ -40,7 +40,6 @@ pub struct ConnectOverload {
 impl ConnectOverload {
     /// The default. Its burst is that of 0.2.0, so that a program that sets only `rate` still gets
     /// a limit.
-    #[doc(hidden)]
     pub const SPARE_CPU: Self = Self {
         rate: f64::INFINITY,
         burst: 2.0 * RATE_WITH_BURST_ONLY,

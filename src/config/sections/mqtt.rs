@@ -83,9 +83,7 @@ pub(crate) const BACKPRESSURE_MODES: &[(&str, Backpressure); 3] = &[
 ];
 
 /// When publishers wait for a full receiver.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-#[non_exhaustive]
 pub enum Backpressure {
     /// Only briefly, if another receiver of the message has room.
     #[default]

@@ -17,7 +17,6 @@ const CLAIM: &str = "a claim name, or a path such as `realm_access.roles`";
 
 /// The provider whose tokens the REST API accepts, and the roles of its users.
 #[derive(Debug, Clone, PartialEq)]
-#[non_exhaustive]
 pub struct OidcSettings {
     /// As written, because it is compared byte for byte.
     pub issuer: String,

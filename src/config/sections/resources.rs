@@ -16,7 +16,6 @@ const MARK_VALUES: &str = "a percentage from 1% to 100%, a size of at least 64Ki
 
 /// The counted memory at which a cluster refuses new items.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum MemoryMark {
     Percent(u8),
     Bytes(u64),
@@ -70,12 +69,9 @@ impl Default for MemoryMark {
 
 /// Limits in bytes. `None` means that the element is absent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ResourceSettings {
     pub memory_budget: Option<u64>,
-    #[doc(hidden)]
     pub memory_mark: MemoryMark,
-    #[doc(hidden)]
     pub threads: Option<u16>,
     pub disk_reserve: Option<u64>,
     /// For each stored queue.
@@ -88,20 +84,15 @@ pub struct ResourceSettings {
     /// settings, even without `<resources>`.
     pub reject_when_full: bool,
     /// Likewise from `<mqtt/queued-messages>`.
-    #[doc(hidden)]
     pub backpressure: Backpressure,
-    #[doc(hidden)]
     pub max_in_flight: Option<u16>,
-    #[doc(hidden)]
     pub grace_period_s: u32,
     /// From `<mqtt/shared-subscriptions>`.
-    #[doc(hidden)]
     pub member_wait_s: u32,
 }
 
 impl ResourceSettings {
     /// An arbiter index must fit into the lowest byte of a connection number.
-    #[doc(hidden)]
     pub const THREADS_MAX: u16 = 64;
 
     /// Adds the values of `<mqtt>` that `Settings` has no field for.

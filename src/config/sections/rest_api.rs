@@ -23,7 +23,6 @@ const TRACE_BYTES_DEFAULT: u64 = 16 * 1024 * 1024;
 /// The settings of the REST API, except its plain listeners, which are in `Settings::http`. Every
 /// configuration has them.
 #[derive(Debug, Clone, PartialEq)]
-#[non_exhaustive]
 pub struct RestApiSettings {
     /// Whether `<rest-api>` enables the API.
     pub enabled: bool,
@@ -35,7 +34,6 @@ pub struct RestApiSettings {
 }
 
 #[derive(Debug, Clone, PartialEq)]
-#[non_exhaustive]
 pub struct HttpsListenerSettings {
     pub name: String,
     pub bind_address: IpAddr,
@@ -45,7 +43,6 @@ pub struct HttpsListenerSettings {
 
 /// The callers that may use the API.
 #[derive(Debug, Clone, Default, PartialEq)]
-#[non_exhaustive]
 pub struct ApiAccess {
     /// If it is off, callers on loopback are operators, and there are no users or tokens.
     pub authentication: bool,
@@ -57,7 +54,6 @@ pub struct ApiAccess {
     pub allowed_hosts: Vec<String>,
     /// The peers whose `X-Forwarded-For` gives the caller's address.
     pub trusted_proxies: Vec<Network>,
-    #[doc(hidden)]
     pub oidc: Option<OidcSettings>,
 }
 
@@ -68,7 +64,6 @@ pub enum ApiRole {
 }
 
 #[derive(Debug, Clone, PartialEq)]
-#[non_exhaustive]
 pub struct ApiUser {
     pub name: String,
     pub password: Password,
@@ -76,7 +71,6 @@ pub struct ApiUser {
 }
 
 #[derive(Debug, Clone, PartialEq)]
-#[non_exhaustive]
 pub struct ApiToken {
     pub name: String,
     pub secret: Secret,

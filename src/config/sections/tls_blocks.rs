@@ -113,7 +113,6 @@ impl ClientTls {
     }
 
     /// Announces the expiry of files that a URL names, as [`Self::read`] does for those of a block.
-    #[doc(hidden)]
     pub fn announce_expiry(&self, url: &View<'_>) {
         if let Ok(material) = self.load() {
             tls::announce_expiry(TlsBlock::Client(self.clone()), &material.expiries(), |_| {

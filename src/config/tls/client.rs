@@ -22,7 +22,6 @@ const PEM_LINE_LEN: usize = 64;
 /// The `<tls>` block of a connection to another server. The default trusts the system's roots and
 /// sends no certificate. [`ClientTls::rules`] and [`ClientTls::read`] take it from a file.
 #[derive(Debug, Clone, PartialEq)]
-#[non_exhaustive]
 pub struct ClientTls {
     /// The client certificate and its key.
     pub keystore: Option<StoreSettings>,
@@ -120,7 +119,6 @@ impl ClientMaterial {
     ///
     /// # Errors
     /// There is no cipher suite for the enabled protocol versions.
-    #[doc(hidden)]
     pub fn unverified_rustls_config(&self) -> Result<ClientConfig, TlsError> {
         self.config_with(None)
     }

@@ -19,7 +19,6 @@ const P521_ORDER: &[u8] = b"01ffffffffffffffffffffffffffffffffffffffffffffffffff
 
 /// The certificate at the lower end of a chain.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct ClientCertificate {
     pub der: CertificateDer<'static>,
     /// Such as `CN=car-7`. It may contain control characters.

@@ -20,7 +20,6 @@ const NAME_LEN_MAX: usize = 100;
 
 /// The end of one certificate or revocation list.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Expiry {
     /// The element that names its file.
     pub part: Part,
@@ -99,7 +98,6 @@ impl Expiry {
 
 /// The files of one `<tls>` block.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub enum TlsBlock {
     Server(TlsSettings),
     Client(ClientTls),

@@ -10,7 +10,6 @@ pub(crate) mod expiry;
 #[allow(clippy::unwrap_used, reason = "test support")]
 pub mod fixture;
 #[cfg(any(test, feature = "fuzzing"))]
-#[doc(hidden)]
 pub mod fuzz;
 mod hkdf;
 mod jks;
@@ -19,7 +18,6 @@ mod legacy;
 pub mod names;
 mod node;
 pub(crate) mod node_loader;
-#[doc(hidden)]
 pub mod pem;
 mod revocation;
 #[cfg(test)]
@@ -40,21 +38,15 @@ use xxhash_rust::xxh3::Xxh3;
 
 pub use anonymous::is_anonymous;
 pub use client::{ClientMaterial, ClientTls};
-#[doc(hidden)]
 pub use client_certificate::{ClientCertificate, signed_content, with_negated_signature};
-#[doc(hidden)]
 pub use expiry::{Expiry, TlsBlock};
 pub use node::{Fault, NodeConfig};
-#[doc(hidden)]
 pub use node_loader::NodeLoader;
 pub use server::Resumption;
 pub use store::Material;
-#[doc(hidden)]
 pub use store::pem as pem_text;
 
 use super::settings::TlsSettings;
-#[doc(hidden)]
-pub use crate::compat::load_server_config;
 
 /// Bytes in a store or revocation list.
 const FILE_BYTES_MAX: u64 = 64 * 1024 * 1024;
@@ -174,7 +166,6 @@ pub fn server_config(
 ///
 /// # Errors
 /// As for [`server_config`].
-#[doc(hidden)]
 pub fn client_verifier(
     settings: &TlsSettings,
     material: &Material,
@@ -187,7 +178,6 @@ pub fn client_verifier(
 ///
 /// # Errors
 /// As for [`server_config`].
-#[doc(hidden)]
 pub fn server_config_with_verifier(
     settings: &TlsSettings,
     material: &Material,

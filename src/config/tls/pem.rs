@@ -42,7 +42,6 @@ pub fn client_config(
 }
 
 /// Like [`client_config`], for a client that does not offer the post-quantum key exchange.
-#[doc(hidden)]
 pub fn classical_client_config(
     trust: Trust<'_>,
     identity: Option<(&Path, &Path)>,

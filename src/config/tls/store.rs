@@ -44,7 +44,6 @@ pub struct Material {
 
 impl Material {
     /// Sets whether a client is rejected unless its issuer has a revocation list that is valid now.
-    #[doc(hidden)]
     #[must_use]
     pub fn requiring_current_crl(mut self, is_required: bool) -> Self {
         self.crls.must_be_current = is_required;
@@ -53,7 +52,6 @@ impl Material {
 
     /// Sets whether a client's chain must end at a self-signed certificate of the trust store that
     /// is valid now.
-    #[doc(hidden)]
     #[must_use]
     pub fn requiring_valid_root(mut self, is_required: bool) -> Self {
         self.requires_valid_root = is_required;
@@ -61,7 +59,6 @@ impl Material {
     }
 
     /// The problems that do not prevent the use of the files.
-    #[doc(hidden)]
     pub fn warnings(&self) -> &[TlsError] {
         &self.warnings
     }

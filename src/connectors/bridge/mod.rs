@@ -8,7 +8,6 @@ mod copies;
 mod exchanges;
 mod forwarding;
 #[cfg(any(test, feature = "fuzzing"))]
-#[doc(hidden)]
 pub mod fuzz;
 mod job;
 mod lenient;

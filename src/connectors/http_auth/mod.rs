@@ -13,10 +13,8 @@ mod settings;
 #[cfg(test)]
 mod settings_test;
 
-#[doc(hidden)]
 pub use authorizer::HttpAuthorizer;
 pub use jwks::JwksFetcher;
-#[doc(hidden)]
 pub use oidc::{OidcClient, RedeemError};
 pub use service::HttpAuthenticator;
 pub use settings::{HttpAuthSettings, JwksSettings};

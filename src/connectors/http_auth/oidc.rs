@@ -32,7 +32,6 @@ pub struct OidcClient {
 
 /// Why a code was not exchanged for a token.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct RedeemError {
     pub cause: String,
     /// The provider answered with a refusal. Otherwise it is unavailable.

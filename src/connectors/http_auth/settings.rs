@@ -60,7 +60,6 @@ const WITHOUT_PERMISSIONS: &[(&str, bool); 2] = &[("NONE", false), ("ALL", true)
 
 impl HttpAuthSettings {
     /// Whether the service is asked about topics.
-    #[doc(hidden)]
     pub fn authorizes(&self) -> bool {
         self.authorize.is_some()
     }

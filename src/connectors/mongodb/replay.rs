@@ -35,7 +35,6 @@ impl From<mongodb::error::Error> for Unavailable {
 
 /// Which dead letters to replay.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Selection {
     /// `None` is the database of every `<mongo-sink>`.
     pub database: Option<String>,
@@ -47,7 +46,6 @@ pub struct Selection {
 
 /// What a replay did.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Report {
     /// In a dry run, those that would be tried.
     pub replayed: u64,

@@ -18,7 +18,6 @@ const HOUR_MS: i64 = 3_600_000;
 
 /// The `<mongodb>` section.
 #[derive(Debug, Clone, PartialEq)]
-#[non_exhaustive]
 pub struct MongoSettings {
     pub enabled: bool,
     pub uri: Secret,
@@ -34,7 +33,6 @@ pub struct MongoSettings {
 
 /// A collection, and the topic filters of the messages that it gets.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Target {
     pub database: String,
     pub collection: String,
@@ -42,7 +40,6 @@ pub struct Target {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct BufferSettings {
     pub strategy: BufferStrategy,
     pub capacity: u32,
@@ -53,7 +50,6 @@ pub struct BufferSettings {
 
 /// What happens to a message while the buffer is full.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum BufferStrategy {
     BlockingQueue,
     RingBuffer,
@@ -61,7 +57,6 @@ pub enum BufferStrategy {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct DrainSettings {
     pub batch_size: u32,
     pub flush_interval: Duration,

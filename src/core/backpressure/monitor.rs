@@ -16,7 +16,6 @@ const HELD_MS: u64 = 500;
 
 /// How publishers treat a monitored receiver.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum State {
     HasRoom,
     /// It uses its allowance while it delays another receiver.
@@ -29,7 +28,6 @@ pub enum State {
 
 /// Why no publisher waits for a receiver.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Reason {
     Stalled,
     SlowCleanSession,
@@ -63,7 +61,6 @@ pub struct Demand {
 
 /// A monitored receiver at its last reading.
 #[derive(Debug, Clone, Copy, Default)]
-#[non_exhaustive]
 pub struct Status {
     pub fill: u32,
     /// No publisher waits for the receiver, however full it is.

@@ -38,7 +38,6 @@ pub struct Request {
 
 /// How to read a queue.
 #[derive(Debug, Clone, Copy)]
-#[non_exhaustive]
 pub struct Plan {
     pub request: Request,
     /// This node's earlier commands must reach the queue first.

@@ -164,7 +164,6 @@ impl ClientQueue {
     }
 
     /// Makes `discard-oldest` spare the counted deliveries up to and including the next one.
-    #[doc(hidden)]
     pub fn keep_through_next(&mut self) {
         self.kept_before = self.next + 1;
     }
@@ -214,19 +213,16 @@ impl ClientQueue {
     }
 
     /// The number of the oldest live QoS 0 delivery.
-    #[doc(hidden)]
     pub fn first_qos0(&self) -> Option<u64> {
         self.qos0.first()
     }
 
     /// The number of the oldest live QoS 1 or 2 delivery.
-    #[doc(hidden)]
     pub fn first_counted(&self) -> Option<u64> {
         self.normal.first()
     }
 
     /// Whether the live delivery with this number is waiting.
-    #[doc(hidden)]
     pub fn has_live(&self, number: u64) -> bool {
         self.qos0.contains(number) || self.normal.contains(number)
     }
@@ -284,7 +280,6 @@ impl ClientQueue {
     }
 
     /// The deliveries of `counted_len`.
-    #[doc(hidden)]
     pub fn counted(&self) -> impl Iterator<Item = &Delivery> {
         self.normal
             .slots

@@ -14,7 +14,6 @@
 //!
 //! `keyed` has the other way to choose, which keeps related entries with one member.
 
-#[doc(hidden)]
 pub mod delivery_count;
 mod key_order;
 mod keyed;
@@ -25,7 +24,6 @@ mod recovery;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
-#[doc(hidden)]
 pub use key_order::Path;
 use key_order::{KeyOrder, Stage};
 use members::Members;
@@ -98,7 +96,6 @@ const GROW_AFTER_WINDOWS: u32 = 16;
 
 impl Dispatcher {
     /// A member with this many bytes in flight gets no further entry.
-    #[doc(hidden)]
     pub const MEMBER_BYTES_MAX: usize = 4 * 1024 * 1024;
 
     pub fn new() -> Self {
@@ -158,7 +155,6 @@ impl Dispatcher {
     }
 
     /// Like `offer`, for one entry whose size counts against the limit of its member.
-    #[doc(hidden)]
     pub fn offer_sized(&mut self, seq: u64, bytes: usize) {
         if seq > self.offered {
             self.offered = seq;
@@ -190,7 +186,6 @@ impl Dispatcher {
 
     /// Like `dispatch`, but an entry goes only to a member that `may_take` accepts. If no such
     /// member has free capacity, the entry is skipped, and each later call tries it again.
-    #[doc(hidden)]
     pub fn dispatch_if(
         &mut self,
         through: u64,
@@ -304,7 +299,6 @@ impl Dispatcher {
     }
 
     /// The skipped entries and their sizes, in order. They do not count as waiting.
-    #[doc(hidden)]
     pub fn skipped(&self) -> impl DoubleEndedIterator<Item = (u64, usize)> + ExactSizeIterator {
         self.skipped.iter().map(|(seq, bytes)| (*seq, *bytes))
     }
@@ -327,7 +321,6 @@ impl Dispatcher {
 
     /// Like `done`, for entries that members reported at one time. Their number sets the length of
     /// each member's runs. Returns whether all of them were in flight.
-    #[doc(hidden)]
     pub fn done_together(&mut self, seqs: &[u64]) -> bool {
         if let Some(keys) = &mut self.keys {
             seqs.iter().for_each(|seq| keys.remove(*seq));
@@ -382,7 +375,6 @@ impl Dispatcher {
 
     /// Treats the members on the chosen nodes as if they had returned an entry. They keep the
     /// entries that they have. Returns whether there are any such members.
-    #[doc(hidden)]
     pub fn skip_nodes(&mut self, mut is_skipped: impl FnMut(u64) -> bool) -> bool {
         let mut any = false;
         let mut start = 0;
@@ -410,19 +402,16 @@ impl Dispatcher {
 
     /// The number of members that have left with an entry in flight. One that returned it unsent
     /// does not count.
-    #[doc(hidden)]
     pub fn earlier_deliveries(&self, seq: u64) -> u32 {
         self.abandoned.get(&seq).copied().unwrap_or(0)
     }
 
     /// The highest entry in flight.
-    #[doc(hidden)]
     pub fn last_in_flight(&self) -> Option<u64> {
         self.in_flight.last_key_value().map(|(seq, _)| *seq)
     }
 
     /// The entries in flight up to `last`, with their sizes.
-    #[doc(hidden)]
     pub fn in_flight_through(&self, last: u64) -> impl Iterator<Item = (u64, usize)> {
         self.in_flight
             .range(..=last)
@@ -442,7 +431,6 @@ impl Dispatcher {
     }
 
     /// The size of those entries.
-    #[doc(hidden)]
     pub fn waiting_bytes(&self) -> usize {
         self.waiting_bytes
     }

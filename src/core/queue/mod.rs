@@ -13,5 +13,3 @@ pub use client_queue::{ClientQueue, End, Pop, Push, QueueLimits};
 pub use dispatch::{Dispatched, Dispatcher};
 pub use prefetch::{PrefetchWindow, ReserveRequest, SharedQueueView};
 
-#[doc(hidden)]
-pub use crate::compat::lending::{self, Ask, Lender, Lending};

@@ -138,9 +138,7 @@ pub enum Event {
 }
 
 /// What every node observes besides `Event`, which is released and cannot gain a variant.
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq)]
-#[non_exhaustive]
 pub enum QueueEvent {
     /// The submitter of the command counts the removal, as for `Event::Unheard`. `index` is that of
     /// the log entry.

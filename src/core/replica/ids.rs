@@ -13,7 +13,6 @@ pub type Incarnation = u64;
 
 /// The factor for a limit that each shard has for itself. Those limits are sized for three shards,
 /// so a single shard gets the limit of all three.
-#[doc(hidden)]
 pub const fn limit_factor(shards: u16) -> u8 {
     if shards == 1 { 3 } else { 1 }
 }
@@ -67,7 +66,6 @@ pub struct ConnectionRef {
 impl ConnectionRef {
     /// Lets `Subscribe` and `Unsubscribe` change a session whatever its connection is. The value is
     /// part of the data format.
-    #[doc(hidden)]
     pub const OPERATOR: Self = Self {
         node: u64::MAX,
         incarnation: u64::MAX,
@@ -76,35 +74,30 @@ impl ConnectionRef {
 
     /// A value for the field `connection`. It includes the index of the connection's arbiter, so a
     /// delivery finds the arbiter without a lookup.
-    #[doc(hidden)]
     #[inline]
     pub fn number(counter: u64, arbiter: usize) -> u64 {
         (counter << ARBITER_BITS) | (arbiter as u64 & ARBITER_MASK)
     }
 
     /// The arbiter's index in a result of `number`.
-    #[doc(hidden)]
     #[inline]
     pub fn arbiter_of(number: u64) -> usize {
         usize::try_from(number & ARBITER_MASK).unwrap_or(usize::MAX)
     }
 
     /// The index of the arbiter that runs the connection.
-    #[doc(hidden)]
     #[inline]
     pub fn arbiter(self) -> usize {
         Self::arbiter_of(self.connection)
     }
 
     /// The tuple by which the released routing table and dispatcher identify a connection.
-    #[doc(hidden)]
     #[inline]
     pub fn key(self) -> (NodeId, Incarnation, u64) {
         (self.node, self.incarnation, self.connection)
     }
 
     /// The inverse of `key`.
-    #[doc(hidden)]
     #[inline]
     pub fn from_key((node, incarnation, connection): (NodeId, Incarnation, u64)) -> Self {
         Self {

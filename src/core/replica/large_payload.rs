@@ -19,7 +19,6 @@ use super::message::{Place, place};
 use crate::mqtt::Message;
 
 pub use super::message::with_payload;
-#[doc(hidden)]
 pub use super::payloads::APART_BYTES_MIN;
 pub use super::payloads::{INLINE_BYTES_MAX, PART_BYTES, PAYLOAD_BYTES_MAX};
 

@@ -9,7 +9,6 @@
 
 #![warn(clippy::wildcard_enum_match_arm)]
 
-#[doc(hidden)]
 pub mod access;
 mod apply;
 pub mod backup;
@@ -17,7 +16,6 @@ pub mod channel;
 pub mod command;
 mod due;
 pub mod event;
-#[doc(hidden)]
 pub mod footprint;
 #[cfg(any(test, feature = "fuzzing"))]
 #[allow(
@@ -38,7 +36,6 @@ mod records;
 pub mod retained;
 mod rules;
 mod sessions;
-#[doc(hidden)]
 pub mod since;
 pub mod state;
 #[cfg(any(test, feature = "fuzzing"))]
@@ -49,37 +46,25 @@ pub mod time;
 
 pub use apply::ExpiryBatch;
 pub use command::{Batch, Command, ConnectCommand, Proposal, Target};
-#[doc(hidden)]
 pub use command::{CommandOption, Extension, Identity, RoutingOptions, Subject};
-#[doc(hidden)]
 pub use event::QueueEvent;
 pub use event::{Event, OutboxEvent, Outcome, Position};
 pub use ids::{ConnectionRef, Incarnation, NodeId, ShardId};
 pub use message::CONTENT_OMITTED;
-#[doc(hidden)]
 pub use message::marked_without_content;
-#[doc(hidden)]
 pub use payloads::StoredPayload;
 pub use queues::{Fetch, Found, IN_FLIGHT_MAX, QueueRead, StoredLimits};
-#[doc(hidden)]
 pub use records::{NewRecord, PayloadDigest, PayloadSpan, QueueOwner};
 pub use records::{ReadError, StoredRecords, Unwritten, is_queue_entry};
-#[doc(hidden)]
 pub use sessions::CutOff;
 pub use state::State;
-#[doc(hidden)]
 pub use state::excess::Grace;
-#[doc(hidden)]
 pub use state::lost::LostScan;
-#[doc(hidden)]
 pub use state::received::MessageLayout;
 
-#[doc(hidden)]
-pub use crate::compat::{body, cold, look, look::Look};
 
 /// Durable consumers: named queues that connectors read.
 pub mod consumer {
-    #[doc(hidden)]
     pub use super::sessions::Checkpoint;
     pub use super::sessions::{
         ConsumerAction, ConsumerCommand, ConsumerState, Declaration, client_id, internal_facts,
@@ -94,7 +79,6 @@ pub mod on_disk {
 }
 
 /// Reads of who is connected.
-#[doc(hidden)]
 pub mod presence_read {
     pub use super::presence::{Presence, Status};
     pub use super::state::presence::{PresenceCursor, Start, TooFarBehind};
@@ -106,7 +90,6 @@ pub mod queue_read {
 }
 
 /// Copies of damaged records.
-#[doc(hidden)]
 pub mod repair {
     pub use super::state::repair::{
         CopyRead, DamagedPayloads, Source, Wanted, channel_placeholder, describe,
@@ -123,11 +106,9 @@ pub mod retained_cursor {
 
 /// Sessions and queues as the shard stores them.
 pub mod session {
-    #[doc(hidden)]
     pub use super::queues::Held;
     pub use super::queues::{Group, Queue, QueueEntry, QueueHead};
     pub use super::sessions::Session;
-    #[doc(hidden)]
     pub use super::{
         queues::LazyQueue,
         sessions::{DueWill, StoredSession, SubscriptionSet},

@@ -69,7 +69,6 @@ pub fn shift_events(events: &mut [Event], by_ms: i64) {
 }
 
 /// Like `shift_events`.
-#[doc(hidden)]
 pub fn shift_queue_events(events: &mut [QueueEvent], by_ms: impl Fn() -> i64) {
     for event in events {
         if let QueueEvent::Removed { removal, .. } = event {

@@ -10,7 +10,6 @@ const WEIGHT_BYTES: usize = 512;
 const WEIGHT_LEVELS: usize = 16;
 
 /// The number of ordinary subscriptions that take as much memory as one with this filter.
-#[doc(hidden)]
 pub fn filter_weight(filter: &SubscriptionFilter) -> usize {
     let bytes = filter.filter.len() + filter.share.as_ref().map_or(0, |share| share.len());
     let levels = 1 + filter.filter.matches('/').count();

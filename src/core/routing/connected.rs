@@ -6,7 +6,6 @@ use super::affinity;
 use super::table::Member;
 
 /// The connected members of a group, sorted by client id.
-#[doc(hidden)]
 #[derive(Debug, Clone, Default)]
 pub struct ConnectedMembers {
     members: Vec<Member>,

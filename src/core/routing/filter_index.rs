@@ -7,7 +7,6 @@ use crate::mqtt::topic_filter;
 
 /// An index of a list of filters. A filter may have placeholders for a client's names, so that all
 /// clients share one index.
-#[doc(hidden)]
 #[derive(Debug, Default)]
 pub struct FilterIndex {
     /// Positions in the list. A level with a placeholder is stored as `+`.

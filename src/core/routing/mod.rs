@@ -3,7 +3,6 @@
 //!
 //! Each shard's apply path writes the table and every publisher reads it, under short locks.
 
-#[doc(hidden)]
 pub mod affinity;
 mod client_filters;
 mod collect;
@@ -19,14 +18,10 @@ mod sorted_filters;
 pub mod table;
 mod trie;
 
-#[doc(hidden)]
 pub use client_filters::filter_weight;
 pub use collect::{COPIES_MAX, ClientMatch, GroupMatch, Matches, merge_copies};
-#[doc(hidden)]
 pub use connected::ConnectedMembers;
-#[doc(hidden)]
 pub use filter_index::FilterIndex;
 pub use route::{ClientRoute, RouteState};
-#[doc(hidden)]
 pub use sorted_filters::matching_filters;
 pub use table::{Member, Table};

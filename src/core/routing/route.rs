@@ -70,7 +70,6 @@ impl ClientRoute {
 
     /// A log index of the client's shard from which its session exists, and no successor does. While
     /// that is unknown, it is the highest index.
-    #[doc(hidden)]
     pub fn session_index(&self) -> u64 {
         let mut bytes = [0; 8];
         bytes[2..].copy_from_slice(&self.state.lock().session);
@@ -80,7 +79,6 @@ impl ClientRoute {
         }
     }
 
-    #[doc(hidden)]
     pub fn raise_session_index(&self, index: u64) {
         let mut state = self.state.lock();
         state.session = match index.max(1).to_be_bytes() {

@@ -99,7 +99,6 @@ impl Table {
     /// A counter of the changes to subscriptions and declared groups. Read it before `matches`: the
     /// result is then valid for as long as the counter has the same value. A client's `RouteState`
     /// is not part of the result.
-    #[doc(hidden)]
     pub fn generation(&self) -> u64 {
         self.generation.load(Ordering::Acquire)
     }
@@ -272,7 +271,6 @@ impl Table {
     }
 
     /// The shared subscriptions of a client, sorted.
-    #[doc(hidden)]
     pub fn groups_of(&self, client: &str) -> Vec<GroupId> {
         let id = |key: &FilterKey| {
             Some(GroupId {
@@ -288,7 +286,6 @@ impl Table {
     }
 
     /// The sum of `filter_weight` over a client's subscriptions. It is 0 only if there are none.
-    #[doc(hidden)]
     pub fn weight_of(&self, client: &str) -> usize {
         let (hash, part) = self.clients.part(client);
         part.read()
@@ -300,7 +297,6 @@ impl Table {
 
     /// `None` if the group has no members, not even offline ones. While the caller holds a result,
     /// the next is the same `Arc` only if no connected member has changed.
-    #[doc(hidden)]
     pub fn connected_members(&self, group: &GroupId) -> Option<Arc<ConnectedMembers>> {
         self.with_node(&group.filter, |node| {
             let group = node.group(&group.share)?;
@@ -324,7 +320,6 @@ impl Table {
     }
 
     /// One member of a shared subscription.
-    #[doc(hidden)]
     pub fn any_member(&self, group: &GroupId) -> Option<Member> {
         self.with_node(&group.filter, |node| {
             node.group(&group.share)?.members().next().map(Member::from)
@@ -333,13 +328,11 @@ impl Table {
 
     /// The client that most recently left a shared subscription without members, unless it is
     /// forgotten.
-    #[doc(hidden)]
     pub fn last_member(&self, share: &str, filter: &str) -> Option<String> {
         self.last_members.read().get(share, filter).cloned()
     }
 
     /// Chooses one of a group's `members`, round-robin. Each group has its own turn.
-    #[doc(hidden)]
     pub fn next_of<'a>(&self, group: &GroupId, members: &'a [Member]) -> Option<&'a Member> {
         let advance = |node: &FilterNode| {
             Some(
@@ -363,7 +356,6 @@ impl Table {
 
     /// Sets whether a shared subscription waits for members whose sessions belong to `shard`. While
     /// it waits for any, it matches like a declared one.
-    #[doc(hidden)]
     pub fn set_waiting(&self, group: &GroupId, shard: u16, is_waiting: bool) {
         self.set_keeper(group, Keeper::Wait(shard), is_waiting);
     }
@@ -426,13 +418,11 @@ impl Table {
     }
 
     /// Whether the shared subscription waits for members whose sessions belong to `shard`.
-    #[doc(hidden)]
     pub fn is_waiting(&self, group: &GroupId, shard: u16) -> bool {
         self.has_keeper(group, |keeper| *keeper == Keeper::Wait(shard))
     }
 
     /// Whether the shared subscription is declared or waits for members.
-    #[doc(hidden)]
     pub fn is_kept(&self, group: &GroupId) -> bool {
         self.has_keeper(group, |_| true)
     }
@@ -452,7 +442,6 @@ impl Table {
 
     /// A number that changes when the shared subscription ends and begins again. It differs between
     /// nodes.
-    #[doc(hidden)]
     pub fn group_generation(&self, group: &GroupId) -> Option<u64> {
         self.groups.read().by_id.get(group).copied()
     }
@@ -466,7 +455,6 @@ impl Table {
 
     /// The first `max` wanted shared subscriptions whose full names follow `after`, with those names.
     /// `is_wanted` must not use the table.
-    #[doc(hidden)]
     pub fn groups_after(
         &self,
         after: &str,
@@ -484,7 +472,6 @@ impl Table {
     }
 
     /// The shared subscriptions whose filter starts with `$presence`.
-    #[doc(hidden)]
     pub fn presence_groups(&self) -> Vec<GroupId> {
         self.groups.read().of_presence.iter().cloned().collect()
     }
@@ -496,7 +483,6 @@ impl Table {
     }
 
     /// Whether any filter starts with `$presence`.
-    #[doc(hidden)]
     pub fn has_presence_filters(&self) -> bool {
         self.presence.load(Ordering::Acquire) > 0
     }
@@ -524,7 +510,6 @@ impl Table {
 
     /// The memory of the filters, trie levels and groups, in constant time. `State::footprint` has
     /// the rest of the table.
-    #[doc(hidden)]
     pub fn footprint(&self) -> u64 {
         self.footprint.load(Ordering::Relaxed) + self.wildcards.read().footprint()
     }

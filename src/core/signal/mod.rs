@@ -1,19 +1,12 @@
 //! Signals: internal events about connections and messages, used by add-ons, metrics and logs.
 
 pub mod namespace;
-#[doc(hidden)]
 pub mod presence_topic;
-#[doc(hidden)]
 pub mod refusal;
-#[doc(hidden)]
 pub mod refused_delivery;
-#[doc(hidden)]
 pub mod removal;
-#[doc(hidden)]
 pub mod shortage;
-#[doc(hidden)]
 pub mod sparkplug;
-#[doc(hidden)]
 pub mod withheld;
 
 mod tls_names;
@@ -153,26 +146,22 @@ pub struct Lifecycle {
 
 impl Lifecycle {
     /// The version of the client's presence after this event. 0 if it is unknown.
-    #[doc(hidden)]
     pub fn version(&self) -> u64 {
         self.rendered.version
     }
 
     #[must_use]
-    #[doc(hidden)]
     pub fn with_version(mut self, version: u64) -> Self {
         self.rendered.version = version;
         self
     }
 
     /// `None` for a connect, and before cluster version 9.
-    #[doc(hidden)]
     pub fn ended_on(&self) -> Option<EndedOn> {
         self.rendered.ended_on
     }
 
     #[must_use]
-    #[doc(hidden)]
     pub fn with_ended_on(mut self, ended_on: Option<EndedOn>) -> Self {
         self.rendered.ended_on = ended_on;
         self
@@ -180,9 +169,7 @@ impl Lifecycle {
 }
 
 /// The node on which a connection ended. The order of the fields is part of the data format.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct EndedOn {
     pub node: u64,
     pub fault: Option<NodeFault>,
@@ -195,9 +182,7 @@ impl EndedOn {
 }
 
 /// How a node caused the end of a connection. The order of the variants is part of the data format.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum NodeFault {
     Lost,
     /// The node stopped, was drained or gave up clients in a rebalance.

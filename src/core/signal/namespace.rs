@@ -6,8 +6,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::mqtt::{Message, Origin, QoS, UserProperties};
 
-#[doc(hidden)]
-pub use crate::compat::is_told_already;
 
 /// A namespace that wraps another message's topic. `$client-events` is not one, because it wraps no
 /// topic.
@@ -46,9 +44,7 @@ impl Namespace {
 }
 
 /// What a message gains when it is republished. The order of the fields is part of the data format.
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Annotation {
     properties: UserProperties,
     message_expiry_interval: Option<u32>,

@@ -20,7 +20,6 @@ const MARK: &str = "\0refusal";
 
 /// The subscriber's answer. The order of the fields is part of the data format.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Refusal {
     pub reason_code: u8,
     pub reason_string: Option<ByteString>,
@@ -62,7 +61,6 @@ impl Refusal {
 
 impl Dropped {
     /// Whether the receiver got the message and refused it.
-    #[doc(hidden)]
     pub fn is_refused(&self) -> bool {
         self.refusal_mark().is_some()
     }

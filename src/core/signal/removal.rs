@@ -5,7 +5,6 @@ use crate::mqtt::QoS;
 
 /// Why queued messages were removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[non_exhaustive]
 pub enum RemovalReason {
     GroupEnded,
     SessionExpired,
@@ -63,7 +62,6 @@ impl RemovalReason {
 
 /// The messages that one queue lost at once.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Removal {
     pub receiver: Receiver,
     pub reason: RemovalReason,

@@ -13,7 +13,6 @@ use crate::mqtt::Message;
 
 /// The room that is lacking. The order of the variants is part of the data format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Shortage {
     Memory,
     Disk,

@@ -6,7 +6,6 @@ const NAMESPACE: &str = "spBv1.0/";
 pub const CERTIFICATES: &str = "$sparkplug/certificates/";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Certificate {
     NodeBirth,
     NodeDeath,
@@ -20,7 +19,6 @@ pub fn certificate_of(topic: &str) -> Option<Certificate> {
 }
 
 /// Splits the topic of a certificate before its namespace. Any other topic has an empty prefix.
-#[doc(hidden)]
 pub fn split_prefix(topic: &str) -> (&str, &str) {
     // The namespace is followed by three or four levels.
     let slashes = topic.rmatch_indices('/').skip(2).take(2);

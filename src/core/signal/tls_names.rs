@@ -97,20 +97,17 @@ impl TlsNames {
 impl ConnectionFacts {
     /// What the server has recorded of the client's login. A Will that has one is checked when it is
     /// due.
-    #[doc(hidden)]
     #[inline]
     pub fn login(&self) -> Option<&str> {
         self.tls.0.as_ref()?.login.as_deref()
     }
 
     /// It needs `since::WITHDRAWALS`. The text must not contain U+0000. Set the mount point first.
-    #[doc(hidden)]
     pub fn set_login(&mut self, login: &str) {
         self.tls.0.get_or_insert_default().login = Some(login.into());
     }
 
     /// The facts as a backup has them, whose format has no login.
-    #[doc(hidden)]
     #[must_use]
     pub fn without_login(&self) -> Self {
         let mut facts = self.clone();
@@ -119,14 +116,12 @@ impl ConnectionFacts {
     }
 
     /// The prefix of the client's topics.
-    #[doc(hidden)]
     #[inline]
     pub fn mount_point(&self) -> Option<&str> {
         Some(&*self.tls.0.as_ref()?.mount_point).filter(|prefix| !prefix.is_empty())
     }
 
     /// It needs `since::MOUNT_POINTS`. Assigning to `tls` removes the mount point again.
-    #[doc(hidden)]
     pub fn set_mount_point(&mut self, prefix: &str) {
         self.tls = TlsNames::of(
             self.tls

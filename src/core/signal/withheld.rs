@@ -60,7 +60,6 @@ pub fn escaped(message: &Arc<Message>, reason: DropReason) -> Arc<Message> {
 impl Dropped {
     /// Escapes a mark that this process has not added. `apply` must not call it, because the result
     /// differs between nodes.
-    #[doc(hidden)]
     pub fn escape_foreign_mark(&mut self) {
         let last = self.message.user_properties.last();
         if last.is_some_and(|(name, _)| name.as_ptr() != OWN_NAME.as_ptr()) {
@@ -69,13 +68,11 @@ impl Dropped {
     }
 
     /// Whether the receiver was not permitted to read the message.
-    #[doc(hidden)]
     pub fn is_withheld(&self) -> bool {
         self.reason == REASON && detail_of(&self.message) == Some(DETAIL)
     }
 
     /// The reason in reports and on `$dropped`.
-    #[doc(hidden)]
     pub fn reason_text(&self) -> &'static str {
         if self.is_withheld() {
             RemovalReason::PermissionWithdrawn.text()

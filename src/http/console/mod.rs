@@ -50,7 +50,6 @@ pub mod model {
 struct Document;
 
 /// What only the composition root knows of a node.
-#[doc(hidden)]
 pub struct Sources {
     /// The warnings about expiring TLS files.
     pub expiring: watch::Receiver<Vec<String>>,
@@ -72,7 +71,6 @@ pub fn start(context: &ServiceContext, is_listening: bool) -> Module {
 }
 
 /// Like [`start`], and also shows the data of `sources`.
-#[doc(hidden)]
 pub fn start_with(context: &ServiceContext, is_listening: bool, sources: Sources) -> Module {
     let recorder = Data::from(Recorder::start(context, is_listening, sources));
     let streams = Data::new(subscribe::Streams::default());

@@ -5,7 +5,6 @@ mod local;
 mod server;
 mod tls;
 
-#[doc(hidden)]
 pub use local::LocalApi;
 pub use server::{ApiServer, Endpoint, Listener, Monitoring};
 pub use troupemq_admin::rest::*;

@@ -10,7 +10,6 @@ mod connection;
 mod event;
 mod feed;
 #[cfg(any(test, feature = "fuzzing"))]
-#[doc(hidden)]
 pub mod fuzz;
 mod metrics;
 mod pipeline;

@@ -21,7 +21,6 @@ use crate::settings::KubeMqSettings;
 use channels::{Channels, Traffic};
 use rpc::Rpc;
 
-pub use crate::compat::registered;
 
 /// The patterns of one node.
 pub struct Operations {

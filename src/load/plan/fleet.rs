@@ -13,7 +13,6 @@ const READERS_MAX: usize = 100;
 
 /// Devices, and the backends and dashboards that follow them.
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub struct FleetPlan {
     pub target: TargetPlan,
     pub common: Common,

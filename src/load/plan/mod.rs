@@ -79,7 +79,6 @@ pub struct ConnectPlan {
 
 /// The options of the `connect` scene that the released [`ConnectPlan`] lacks.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ConnectSteps {
     /// Each client subscribes to a topic of its own, and counts as connected at its SUBACK.
     pub subscribe: bool,

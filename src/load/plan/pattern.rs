@@ -16,7 +16,6 @@ pub struct PatternPlan {
 }
 
 #[derive(Debug, Clone)]
-#[non_exhaustive]
 pub enum PatternScene {
     /// The publishers and members of a `Shape::Shared` are spread over this many queues.
     Queue {

@@ -8,7 +8,6 @@ use bytes::Bytes;
 ///
 /// With the count, each array fills an allocator size class. Its unused bytes are fewer than the 32
 /// that a separate count takes.
-#[doc(hidden)]
 pub fn copy_packet(packet: &[u8]) -> Bytes {
     match packet.len() {
         0..=24 => in_array::<24>(packet),

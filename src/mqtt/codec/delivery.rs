@@ -12,7 +12,6 @@ use crate::{Delivery, ProtocolVersion, QoS};
 /// Appends the PUBLISH of a delivery, without a Topic Alias. `now_ms` is the wall clock, for the
 /// remaining Message Expiry Interval. Returns false, appending nothing, if the packet is larger
 /// than `max_bytes`.
-#[doc(hidden)]
 pub fn encode_delivery(
     delivery: &Delivery,
     packet_id: Option<PacketId>,
@@ -33,7 +32,6 @@ pub fn encode_delivery(
 }
 
 /// Like [`encode_delivery`], with `topic` in place of the message's own.
-#[doc(hidden)]
 pub fn encode_delivery_with_topic(
     delivery: &Delivery,
     topic: &str,

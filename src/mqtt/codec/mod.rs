@@ -30,12 +30,9 @@ mod v5_test;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-#[doc(hidden)]
 pub use connect::connect_client_id;
 pub use connect::connect_version;
-#[doc(hidden)]
 pub use copy::copy_packet;
-#[doc(hidden)]
 pub use delivery::{encode_delivery, encode_delivery_with_topic};
 pub use error::DecodeError;
 pub use utf8::has_discouraged;
@@ -82,7 +79,6 @@ pub fn frame(buffer: &[u8], max_packet_size: usize) -> Result<Option<Frame>, Dec
 
 /// Like [`frame`], but leaves a length in more bytes than needed to [`decode`], because MQTT 3
 /// allows one.
-#[doc(hidden)]
 pub fn frame_of_any_version(
     buffer: &[u8],
     max_packet_size: usize,

@@ -34,7 +34,6 @@ impl Connect {
 
     /// The Session Expiry Interval that the client sent. Read it here, because the property also
     /// marks a bridge.
-    #[doc(hidden)]
     pub fn session_expiry_interval(&self) -> Option<u32> {
         self.properties
             .session_expiry_interval

@@ -17,7 +17,6 @@ use serde::{Deserialize, Serialize};
 use crate::auth::jwt::is_token;
 use crate::session::mount::split_key;
 
-#[doc(hidden)]
 pub use crate::signal::refusal::RefusalCause;
 pub(crate) use refusal::{cause_of_code, cause_of_fault};
 
@@ -71,7 +70,6 @@ impl Kind {
 
 /// One event. An empty text stands for none.
 #[derive(Debug, Clone, Copy)]
-#[non_exhaustive]
 pub struct Incident<'a> {
     pub kind: Kind,
     pub at_ms: u64,
@@ -106,7 +104,6 @@ impl<'a> Incident<'a> {
     }
 
     /// Makes it stand for `count` events.
-    #[doc(hidden)]
     #[must_use]
     pub fn times(self, count: u64) -> Self {
         Self { count, ..self }
@@ -124,7 +121,6 @@ impl<'a> Incident<'a> {
 /// The incidents of one client that have the same kind and cause. Nodes send it to each other as
 /// JSON.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Finding {
     pub kind: Kind,
     pub cause: String,
@@ -134,14 +130,12 @@ pub struct Finding {
     /// The latest ones, newest first.
     pub subjects: Vec<String>,
     /// The cause of a refused connect. Without it, `explain::cause_of` finds it by the reason.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refusal: Option<RefusalCause>,
 }
 
 /// A client id as a list shows it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct ShownId {
     pub text: String,
     /// False if the id is empty, a token, or too long.
@@ -165,7 +159,6 @@ impl ShownId {
 
 /// The latest findings of each kind on one node.
 #[derive(Debug, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Latest {
     pub findings: Vec<(ShownId, Finding)>,
     /// Older findings did not fit.

@@ -15,22 +15,17 @@ pub mod auth;
 pub mod client;
 pub mod context;
 pub mod control;
-#[doc(hidden)]
 pub mod findings;
 #[cfg(test)]
 mod fixture;
 pub mod flow;
 pub mod mailbox;
-#[doc(hidden)]
 pub mod memory;
-#[doc(hidden)]
 pub mod order;
 pub mod publish;
 pub mod queue;
-#[doc(hidden)]
 pub mod retained;
 pub mod shared;
-#[doc(hidden)]
 pub mod supervisor;
 pub mod worker;
 
@@ -39,5 +34,3 @@ pub use context::{NodeSettings, ServerContext};
 pub use mailbox::transport::Transport;
 pub use retained::state::reservations::RetainedLimits;
 
-#[doc(hidden)]
-pub use crate::compat::actor::*;

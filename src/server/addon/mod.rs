@@ -9,7 +9,6 @@
 //!
 //! A namespace occurs at most once in a topic, which prevents loops.
 
-#[doc(hidden)]
 pub mod cluster_events;
 mod counters;
 pub(crate) mod dead;
@@ -17,22 +16,16 @@ pub(crate) mod dropped;
 mod expired;
 pub(crate) mod lifecycle;
 pub(crate) mod render;
-#[doc(hidden)]
 pub mod sections;
 mod settings;
 
 pub use counters::on_enqueued;
-#[doc(hidden)]
 pub use dead::is_broker_event;
 pub use render::{Count, Rendered, Skipped, dead, record, record_rendered, render};
 pub use settings::AddonSettings;
 
 pub use crate::telemetry::AddonCounter;
 
-#[doc(hidden)]
-pub use crate::compat::moved::addon::*;
-#[doc(hidden)]
-pub use crate::compat::record_made;
 
 #[cfg(test)]
 pub(crate) mod fixture;

@@ -4,7 +4,6 @@ use crate::config::{CustomSection, Rule, Section, View};
 
 /// `<mqtt-addons><cluster-events-topic>`.
 #[derive(Debug, Clone, Copy)]
-#[non_exhaustive]
 pub struct ClusterEventsSettings {
     pub enabled: bool,
 }
@@ -33,7 +32,6 @@ impl CustomSection for ClusterEventsSettings {
 
 /// `<mqtt-addons><presence-topic>`.
 #[derive(Debug, Clone, Copy)]
-#[non_exhaustive]
 pub struct PresenceSettings {
     pub enabled: bool,
 }
@@ -62,7 +60,6 @@ impl CustomSection for PresenceSettings {
 
 /// `<mqtt-addons><sparkplug-aware>`.
 #[derive(Debug, Clone, Copy)]
-#[non_exhaustive]
 pub struct SparkplugSettings {
     pub enabled: bool,
 }

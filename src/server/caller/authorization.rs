@@ -56,7 +56,6 @@ impl Authorization {
     }
 }
 
-#[doc(hidden)]
 impl Caller {
     /// Like [`Self::may_subscribe`], but asks the authorization service if the node has one. The
     /// filter has no prefix.

@@ -6,7 +6,6 @@ use crate::internal_client::InternalClient;
 use crate::replica::consumer::Checkpoint;
 use crate::replica::{Command, Outcome};
 
-#[doc(hidden)]
 impl InternalClient {
     /// The local replica's copy, which may be behind. `None` if the replica cannot be read.
     pub fn checkpoint(&self, name: &str) -> Option<Checkpoint> {

@@ -9,7 +9,6 @@ use super::sink::Failure;
 
 /// It is not part of the status, because the health details need no login.
 #[derive(Clone, Default)]
-#[non_exhaustive]
 pub struct Description {
     /// The external system, without secrets.
     pub destination: Option<String>,
@@ -26,7 +25,6 @@ pub trait DeadLetters: Send + Sync {
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Replayed {
     pub stored: u64,
     /// These remain dead letters.

@@ -35,7 +35,6 @@ const STOP_WAIT: Duration = Duration::from_secs(5);
 
 /// Describes a durable consumer. Create it with [`Self::new`], then change the fields.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ConsumerSpec {
     /// Identifies the queue across restarts, and is the consumer id on `$dropped` and `$expired`.
     pub name: String,
@@ -61,7 +60,6 @@ pub struct ConsumerSpec {
     /// The pause after a failure doubles from the first value to the second.
     pub retry_pause: (Duration, Duration),
     /// Refused messages move to a second queue, from which an operator can replay them.
-    #[doc(hidden)]
     pub keeps_dead_letters: bool,
 }
 
@@ -174,7 +172,6 @@ impl Consumer {
     /// Stops the sink after its current write when `signal` is cancelled, and acknowledges that
     /// write even if the node hands its leadership over meanwhile. The future must run. It ends
     /// when the consumer has stopped.
-    #[doc(hidden)]
     pub fn finish_at(&self, signal: CancellationToken) -> impl Future<Output = ()> + Send + use<> {
         let control = Arc::clone(&self.control);
         control.finish.get_or_init(|| signal.clone());

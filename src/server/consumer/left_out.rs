@@ -6,9 +6,7 @@ use std::time::Duration;
 use crate::signal::DropReason;
 
 /// The label `reason` of `troupemq_connector_left_out_total`.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum LeftOut {
     /// The receiving side will never take the message.
     Refused,

@@ -234,7 +234,6 @@ impl LiveSubscription {
 
     /// Also sends a topic's retained message when the subscription's last one differs from it. Only
     /// one subscription of a node may ask for this at a time.
-    #[doc(hidden)]
     pub fn correct_retained(&self) {
         self.client.node().live.correct(&self.id);
     }

@@ -34,19 +34,14 @@ mod sink;
 mod status;
 mod writes;
 
-#[doc(hidden)]
 pub use dead_letters::dead_letter_queue;
-#[doc(hidden)]
 pub use description::{DeadLetters, Description, Replayed};
 pub use durable::{Consumer, ConsumerSpec, SpecError};
-#[doc(hidden)]
 pub use left_out::LeftOut;
 pub use live::{LiveSubscription, SubscribeError};
-#[doc(hidden)]
 pub use properties::Properties;
 pub use publisher::{PublishError, Publisher, Receipt, new_message, origin, source_of};
 pub(crate) use registry::Registry;
-#[doc(hidden)]
 pub use sink::{Cause, Skipped};
 pub use sink::{DeliveryId, Failure, Item, Sink, Verdict, Written};
 pub use status::{ConnectorState, ConnectorStatus, Reporter};

@@ -270,7 +270,6 @@ impl InternalClient {
     }
 
     /// `None` if this node's configuration has no such connector.
-    #[doc(hidden)]
     pub fn describe_connector(&self, name: &str) -> Option<Description> {
         self.registry
             .find(name)

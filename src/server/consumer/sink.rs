@@ -27,40 +27,34 @@ pub trait Sink: Send + 'static {
     }
 
     /// Writes dead letters. They have their former ids, whose positions may be of another queue.
-    #[doc(hidden)]
     fn write_dead_letters(&mut self, batch: &[Item]) -> impl Future<Output = Written> + Send {
         self.write(batch)
     }
 
     /// The messages that the last write did not pass on, although their verdict is `Done`.
-    #[doc(hidden)]
     fn take_skipped(&mut self) -> Vec<Skipped> {
         Vec::new()
     }
 
     /// How many further `Done` messages of the last write were not passed on. The sink has reported
     /// these itself.
-    #[doc(hidden)]
     fn take_left_out(&mut self) -> u64 {
         0
     }
 
     /// Whether dead letters remain in the external system, if that is known. It is called after a
     /// successful check.
-    #[doc(hidden)]
     fn has_dead_letters(&mut self) -> impl Future<Output = Option<bool>> + Send {
         std::future::ready(None)
     }
 
     /// Why the last write left messages unfinished. With `None`, a failure counts as an outage.
-    #[doc(hidden)]
     fn take_cause(&mut self) -> Option<Cause> {
         None
     }
 
     /// Whether the external system answers each message in turn, so that a failure points to the
     /// first unfinished one.
-    #[doc(hidden)]
     fn answers_in_order(&self) -> bool {
         false
     }
@@ -68,7 +62,6 @@ pub trait Sink: Send + 'static {
     /// A further sink for the same external system, if writes may run concurrently and may be
     /// dropped before they finish. Messages that make the system hang are then retried while the
     /// others pass.
-    #[doc(hidden)]
     fn concurrent(&self) -> Option<Self>
     where
         Self: Sized,
@@ -78,13 +71,11 @@ pub trait Sink: Send + 'static {
 
     /// Whether a write can remove the cause for which the last check has failed. Queued messages
     /// are then written in spite of it.
-    #[doc(hidden)]
     fn is_repaired_by_write(&self) -> bool {
         false
     }
 
     /// A further sink for replays. Without one, their writes take turns with those of the queue.
-    #[doc(hidden)]
     fn for_replays(&self) -> Option<Self>
     where
         Self: Sized,
@@ -93,16 +84,13 @@ pub trait Sink: Send + 'static {
     }
 
     /// How many messages from the start of a batch can share one write.
-    #[doc(hidden)]
     fn fitting(&self, batch: &[Item]) -> usize {
         batch.len()
     }
 }
 
 /// What a failed write says about its messages.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Cause {
     /// Nothing. The same write is repeated.
     Outage,
@@ -139,7 +127,6 @@ impl Cause {
 }
 
 /// The index of a message in its batch, the reason, and a text for the log.
-#[doc(hidden)]
 pub type Skipped = (usize, LeftOut, &'static str);
 
 /// A message of a batch.

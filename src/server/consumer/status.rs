@@ -34,7 +34,6 @@ const BEHIND: &str =
 /// What a connector is doing on one node. Later variants take precedence in the cluster's view.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-#[non_exhaustive]
 pub enum ConnectorState {
     /// The queue has messages, but the node has no configuration for it.
     Unconfigured,
@@ -62,7 +61,6 @@ impl ConnectorState {
 /// The status of one connector on one node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-#[non_exhaustive]
 pub struct ConnectorStatus {
     pub name: String,
     /// For example `kafka` or `mongodb`. Empty if the connector is not configured.
@@ -226,13 +224,11 @@ impl Reporter {
     }
 
     /// `destination` names the external system, and must contain no secret.
-    #[doc(hidden)]
     pub fn set_destination(&self, destination: String) {
         self.0.lock().description.destination = Some(destination);
     }
 
     /// They must not hold this reporter, which would then never be dropped.
-    #[doc(hidden)]
     pub fn set_dead_letters(&self, dead_letters: Arc<dyn DeadLetters>) {
         self.0.lock().description.dead_letters = Some(dead_letters);
     }
@@ -279,7 +275,6 @@ impl Reporter {
 
     /// Counts and logs messages that are not passed on. `detail` names them and the cause. Each
     /// reason has its own rate limit, so that a frequent one does not hide a rare one.
-    #[doc(hidden)]
     pub fn left_out(&self, reason: LeftOut, messages: u64, detail: impl Display) {
         let Reported {
             status, left_out, ..
@@ -446,7 +441,6 @@ impl Reporter {
 
     /// Call this every second or two. The connector is shown as failing while its backlog is late,
     /// and keeps growing or is at its limit.
-    #[doc(hidden)]
     pub fn sample_backlog(&self, messages: u64, is_late: bool, is_full: bool) {
         let Reported {
             status,

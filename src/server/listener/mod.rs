@@ -4,7 +4,6 @@
 //! a connect storm, and no connection changes threads.
 
 mod admission;
-#[doc(hidden)]
 pub mod availability;
 mod backlog;
 pub mod connection;
@@ -157,7 +156,6 @@ pub fn start_with(
 ///
 /// # Errors
 /// As for [`start`].
-#[doc(hidden)]
 pub fn start_with_tickets(
     settings: &ListenerSettings,
     options: ListenerOptions,

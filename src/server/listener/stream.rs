@@ -19,8 +19,6 @@ use crate::actor::Transport;
 use crate::actor::memory::buffers::scale::BufferScale;
 use socket_limit::SocketLimit;
 
-#[doc(hidden)]
-pub use crate::compat::Replay;
 
 /// rustls's default limit on records that wait for the socket.
 const TLS_BUFFER_BYTES: usize = 64 * 1024;
@@ -81,7 +79,6 @@ impl PrefixedStream {
     }
 
     /// Keeps the socket's buffers within the node's free memory.
-    #[doc(hidden)]
     pub fn limit_buffers(&mut self, buffers: &Arc<BufferScale>) {
         self.limit = Some(SocketLimit::new(Arc::clone(buffers)));
     }

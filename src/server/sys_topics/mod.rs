@@ -45,7 +45,6 @@ pub struct SysTopicsSettings {
 }
 
 impl SysTopicsSettings {
-    #[doc(hidden)]
     pub fn is_enabled(&self) -> bool {
         self.interval_s > 0
     }

@@ -6,8 +6,6 @@ use bytestring::ByteString;
 
 use super::unstable::Cause;
 
-#[doc(hidden)]
-pub use crate::compat::Whom;
 
 /// Limit on the number of bans. Above it, or above `BYTES_MAX` bytes of names, the bans that end
 /// first are dropped.

@@ -12,7 +12,6 @@ use crate::config::tls::{signed_content, with_negated_signature};
 use crate::mqtt::ReasonCode;
 
 /// The SHA-256 of a certificate in DER, as 64 lowercase hexadecimal digits.
-#[doc(hidden)]
 pub fn fingerprint(der: &[u8]) -> Arc<str> {
     let mut digits = String::with_capacity(64);
     for byte in digest(&SHA256, der).as_ref() {
@@ -25,7 +24,6 @@ pub fn fingerprint(der: &[u8]) -> Arc<str> {
 
 /// The hashes under which a certificate may be revoked, separated by spaces: its [`fingerprint`],
 /// that of its signed content, and that of its second form if it has an ECDSA signature.
-#[doc(hidden)]
 pub fn digests(der: &[u8]) -> Arc<str> {
     let others = [signed_content(der), with_negated_signature(der)];
     let forms = [der]
@@ -35,14 +33,12 @@ pub fn digests(der: &[u8]) -> Arc<str> {
 }
 
 /// The certificate's own fingerprint among its [`digests`].
-#[doc(hidden)]
 pub fn fingerprint_in(digests: &str) -> &str {
     digests.split(' ').next().unwrap_or_default()
 }
 
 /// The prefix and name of each access record that would revoke a certificate with these
 /// [`digests`].
-#[doc(hidden)]
 pub fn revocation_keys(digests: &str) -> impl Iterator<Item = (&'static str, &str)> {
     [REVOKED_CERTIFICATE, REVOKED_CONTENT, REVOKED_CERTIFICATE]
         .into_iter()

@@ -94,12 +94,10 @@ impl FileRbac {
     }
 
     /// Only the first call has an effect.
-    #[doc(hidden)]
     pub fn add_built_in(&self, users: Arc<BuiltInUsers>) {
         self.0.built_in.get_or_init(|| users);
     }
 
-    #[doc(hidden)]
     pub fn built_in(&self) -> Option<&Arc<BuiltInUsers>> {
         self.0.built_in.get()
     }

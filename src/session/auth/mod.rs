@@ -6,13 +6,11 @@
 //! A [`Chain`] tries several authenticators in order.
 
 pub mod bans;
-#[doc(hidden)]
 pub mod built_in;
 pub mod certificate;
 pub mod chain;
 pub mod failures;
 pub mod file_rbac;
-#[doc(hidden)]
 pub mod foreign_hash;
 pub mod jwt;
 pub mod mosquitto;
@@ -33,7 +31,6 @@ pub use jwt::Jwt;
 pub use principal::Principal;
 pub use scram::Exchange;
 
-#[doc(hidden)]
 pub use crate::config::attributes::Attributes;
 use crate::mqtt::ReasonCode;
 

@@ -51,7 +51,6 @@ pub struct Principal {
 }
 
 /// A permission, and the role that has it.
-#[doc(hidden)]
 pub type Rule<'a> = (&'a Role, &'a Permission);
 
 /// What a change of the credentials file means for a connected client.
@@ -144,7 +143,6 @@ impl Principal {
     }
 
     #[must_use]
-    #[doc(hidden)]
     pub fn with_certificate(self, fingerprint: Arc<str>) -> Self {
         Self {
             certificate: Some(fingerprint),
@@ -152,13 +150,11 @@ impl Principal {
         }
     }
 
-    #[doc(hidden)]
     pub fn certificate(&self) -> Option<&str> {
         self.certificate.as_deref()
     }
 
     /// Whether no authenticator has accepted the client.
-    #[doc(hidden)]
     pub fn is_anonymous(&self) -> bool {
         *self
             == Self {
@@ -171,7 +167,6 @@ impl Principal {
 
     /// Whether the client's entry in a Mosquitto password file was removed or changed since its
     /// login.
-    #[doc(hidden)]
     pub fn is_password_revoked(&self) -> bool {
         self.login
             .as_ref()
@@ -233,7 +228,6 @@ impl Principal {
     }
 
     /// The client id that replaces the one in CONNECT.
-    #[doc(hidden)]
     pub fn imposed_client_id(&self) -> Option<&ByteString> {
         self.imposes_client_id.then_some(&self.client_id)
     }
@@ -285,7 +279,6 @@ impl Principal {
     }
 
     /// Whether the client has roles or a Mosquitto ACL.
-    #[doc(hidden)]
     pub fn has_own_permissions(&self) -> bool {
         self.roles.is_some() || self.acl.is_some()
     }
@@ -303,7 +296,6 @@ impl Principal {
     }
 
     /// The first permission that allows the message.
-    #[doc(hidden)]
     pub fn rule_to_publish(&self, topic: &str, qos: QoS, retain: bool) -> Option<Rule<'_>> {
         self.find_rule(topic, |permission, filter| {
             permission.activity != Activity::Subscribe
@@ -333,7 +325,6 @@ impl Principal {
     }
 
     /// The first permission that allows the subscription.
-    #[doc(hidden)]
     pub fn rule_to_subscribe(&self, asked: &SubscriptionFilter, qos: QoS) -> Option<Rule<'_>> {
         self.find_rule(&asked.filter, |permission, filter| {
             permission.activity != Activity::Publish
@@ -394,13 +385,11 @@ impl Principal {
         self.has_acl() || topic_name::is_bridge_state(topic)
     }
 
-    #[doc(hidden)]
     pub fn has_acl(&self) -> bool {
         self.acl.is_some()
     }
 
     /// The permissions of all roles.
-    #[doc(hidden)]
     pub fn rules(&self) -> impl Iterator<Item = Rule<'_>> {
         let roles = self.roles.as_deref().unwrap_or_default().iter();
         roles.flat_map(|role| {

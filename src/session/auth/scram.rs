@@ -20,8 +20,6 @@ use super::{Answer, Principal, Refusal, Verdict};
 use crate::config::rbac::ScramVerifier;
 use crate::mqtt::ReasonCode;
 
-#[doc(hidden)]
-pub use crate::compat::made_up;
 
 /// Maximum length of a SCRAM message in bytes.
 const MESSAGE_LEN_MAX: usize = 4096;
@@ -109,7 +107,6 @@ struct ClientFinal {
 
 impl Exchange {
     /// The mechanism and the claimed user, once the client has named it.
-    #[doc(hidden)]
     pub fn claim(&self) -> Option<(Mechanism, &ByteString)> {
         match &self.awaits {
             Awaits::ClientFirst { .. } => None,

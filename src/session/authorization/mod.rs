@@ -30,7 +30,6 @@ impl Action {
 
 /// An operation that a client asks for.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-#[non_exhaustive]
 pub struct Question {
     pub action: Action,
     /// The topic or filter, without the mount point and without `$share/<name>/`.

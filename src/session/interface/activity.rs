@@ -15,7 +15,6 @@ const REFUSALS_MAX: usize = 4096;
 
 /// The counters of a connection. Times are in monotonic ms, to a tenth of a second.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Activity {
     /// PUBLISH packets from the client.
     pub received: u64,
@@ -31,7 +30,6 @@ pub struct Activity {
 
 /// An operation that no permission allows.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Denial {
     pub is_publish: bool,
     /// The topic, or the filter as the client wrote it.
@@ -43,7 +41,6 @@ pub struct Denial {
 
 /// A delivery that the client has refused.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct RefusedDelivery {
     pub refusal: Refusal,
     pub qos: QoS,
@@ -53,7 +50,6 @@ pub struct RefusedDelivery {
 
 /// What the machine has refused since the caller last asked.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Reports {
     pub denials: VecDeque<Denial>,
     /// The operations that were refused because the authorization service was unavailable.
@@ -85,13 +81,11 @@ impl Reports {
 /// Why the machine ended a connection. The caller already knows a decode error, and its own
 /// reasons.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Fault {
     pub kind: FaultKind,
     /// The broken rule, after the type of the packet if one caused it.
     pub text: String,
     /// The Reason Code for MQTT 5, whatever the client's version.
-    #[doc(hidden)]
     pub code: ReasonCode,
 }
 

@@ -5,8 +5,6 @@ use std::fmt;
 use bytes::Bytes;
 use bytestring::ByteString;
 
-#[doc(hidden)]
-pub use crate::compat::Evidence;
 
 /// The input of one authentication step, for the caller to verify.
 #[derive(Clone, PartialEq)]

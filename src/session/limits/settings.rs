@@ -96,7 +96,6 @@ impl SessionSettings {
     }
 
     /// Whether a node that cannot serve a new client names another server.
-    #[doc(hidden)]
     pub fn redirects_connects(&self) -> bool {
         self.server_reference
             .as_ref()

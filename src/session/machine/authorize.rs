@@ -18,7 +18,6 @@ const PREFETCHED_MAX: usize = 16;
 /// The tickets of all later questions are higher.
 const WILL_TICKET: Ticket = Ticket(0);
 
-#[doc(hidden)]
 impl Machine {
     /// A new question for the service. Any input can add some, and each needs `handle_answer`.
     #[inline]

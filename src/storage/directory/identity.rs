@@ -86,7 +86,6 @@ struct Requirement {
 
 /// A node's incarnation and the number of its last flushed log batch. It never decreases, unless
 /// the data is replaced by an older copy.
-#[doc(hidden)]
 pub type DataVersion = (u64, u64);
 
 /// What a member must remember in order to be refilled after damage or the return of older data.

@@ -7,9 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::error::StorageError;
 
 /// Damage that only a refill from the peers repairs.
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Damage {
     /// The groups whose replicas are damaged. `None` if the damage is in a file that all groups
     /// share.

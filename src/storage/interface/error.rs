@@ -136,7 +136,6 @@ impl StorageError {
     }
 
     /// Marks the failed read of one record's bytes as repairable, if it shows damage.
-    #[doc(hidden)]
     #[must_use]
     pub fn repairable(self) -> Self {
         match self {
@@ -151,7 +150,6 @@ impl StorageError {
 
     /// Whether only one record is damaged. The storage then goes on working, and
     /// `StateStore::damaged_keys` lists the record.
-    #[doc(hidden)]
     pub fn is_repairable(&self) -> bool {
         matches!(self, Self::Damaged { what, .. } if what.ends_with(REPAIRABLE))
     }
@@ -204,7 +202,6 @@ impl StorageError {
 
 /// Whether a failed read shows damage. Whatever cannot be read back is damaged, unless the error
 /// concerns permissions or resources, for which a new copy of the data is no remedy.
-#[doc(hidden)]
 pub fn is_damage(error: &std::io::Error) -> bool {
     let lacks_permission = matches!(
         error.kind(),

@@ -3,7 +3,6 @@
 pub(crate) mod damage;
 pub mod error;
 pub mod log;
-#[doc(hidden)]
 pub mod repair;
 pub mod space;
 pub mod state;

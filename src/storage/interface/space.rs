@@ -85,7 +85,6 @@ pub(crate) struct Usage {
 
 /// A sample of the data directory's volume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct DiskSpace {
     pub volume: Volume,
     pub reserve_bytes: u64,
@@ -144,7 +143,6 @@ impl DiskSpace {
 
     /// The bytes that a snapshot may take. It may use the reserve, because its sender has the same
     /// data.
-    #[doc(hidden)]
     pub fn snapshot_room_bytes(&self) -> u64 {
         self.volume
             .free_bytes

@@ -8,14 +8,12 @@ use super::error::StorageError;
 use super::repair::{Checked, FromSummary, ScanVisitor, Scanned};
 
 /// Makes a record's summary from its key, the start of its value, and the length of its value.
-#[doc(hidden)]
 pub type Summarize = fn(&[u8], &[u8], usize) -> Option<Vec<u8>>;
 
 /// Changed records as key and new value. `None` deletes the record.
 pub type Changes = Vec<(Vec<u8>, Option<Vec<u8>>)>;
 
 /// A record that the store does not have yet, and that is likely to be deleted unchanged.
-#[doc(hidden)]
 #[derive(Debug, Clone)]
 pub struct NewRecord {
     pub key: Vec<u8>,
@@ -27,7 +25,6 @@ pub struct NewRecord {
 }
 
 /// Bytes of a value that an entry of the group's log probably has too. The store compares them.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LogCopy {
     /// The offset and length in the value.
@@ -39,7 +36,6 @@ pub struct LogCopy {
 }
 
 /// A record of a snapshot that holds a message.
-#[doc(hidden)]
 #[derive(Debug, Clone)]
 pub struct ReceivedMessage {
     pub key: Vec<u8>,
@@ -58,7 +54,6 @@ pub trait Reads: Send + Sync {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError>;
     /// Some bytes of a value, or `None` if it does not have them. A checksum covers only a whole
     /// value, so the caller must verify them.
-    #[doc(hidden)]
     fn get_unverified(
         &self,
         key: &[u8],
@@ -89,13 +84,11 @@ pub trait StateStore: Reads {
     /// without flushing.
     fn write(&self, changes: Changes, applied: Vec<u8>) -> Result<(), StorageError>;
     /// Whether `write_with_new` can refer to the log instead of storing a copy.
-    #[doc(hidden)]
     fn refers_to_log(&self) -> bool {
         false
     }
     /// Like `write`, with records that neither the store nor `changes` has. Consecutive keys should
     /// be adjacent in `new`.
-    #[doc(hidden)]
     fn write_with_new(
         &self,
         mut changes: Changes,
@@ -110,7 +103,6 @@ pub trait StateStore: Reads {
     }
     /// Like `load`, but a record that would have to be read from the log may come with its summary
     /// as the value.
-    #[doc(hidden)]
     #[expect(
         clippy::type_complexity,
         reason = "a type alias for the visitor would be less clear"
@@ -123,12 +115,10 @@ pub trait StateStore: Reads {
     }
     /// Like `load`, or like `load_summaries` with `summaries`, but a repairable record is visited
     /// too.
-    #[doc(hidden)]
     fn scan(&self, _summaries: bool, visit: &mut ScanVisitor<'_>) -> Result<(), StorageError> {
         self.load(&mut |key, value| visit(key, Scanned::Intact(value)))
     }
     /// Like `scan` with summaries. `summarize` is asked for those that are not stored.
-    #[doc(hidden)]
     fn scan_summarizing(
         &self,
         _summarize: Summarize,
@@ -138,29 +128,24 @@ pub trait StateStore: Reads {
     }
     /// Verifies about `bytes_max` of records, from the start if `from` is empty. Repairable damage
     /// goes to `damaged_keys`. Other damage is an error that does not poison the storage.
-    #[doc(hidden)]
     fn check(&self, _from: &[u8], _bytes_max: u64) -> Result<Checked, StorageError> {
         Ok(Checked::default())
     }
     /// An upper bound for the number of `damaged_keys`. It does not block.
-    #[doc(hidden)]
     fn damaged_count(&self) -> usize {
         0
     }
     /// The repairable records that reads have found, and that are still unreadable.
-    #[doc(hidden)]
     fn damaged_keys(&self) -> Result<Vec<Vec<u8>>, StorageError> {
         Ok(Vec::new())
     }
     /// Repairs records from copies of their values. Returns for each whether it matched the
     /// record's checksum.
-    #[doc(hidden)]
     fn repair(&self, copies: &[(Vec<u8>, Vec<u8>)]) -> Result<Vec<bool>, StorageError> {
         Ok(vec![false; copies.len()])
     }
     /// Gives a record the value that is made from its summary, and returns true, if it is still
     /// unreadable.
-    #[doc(hidden)]
     fn replace_damaged(&self, _key: &[u8], _value: FromSummary) -> Result<bool, StorageError> {
         Ok(false)
     }
@@ -181,7 +166,6 @@ pub trait StateStore: Reads {
     fn receive(&self) -> Result<Box<dyn Incoming>, StorageError>;
     /// About the disk space that a snapshot of this state takes on its receiver. 0 if that is
     /// unknown.
-    #[doc(hidden)]
     fn snapshot_bytes(&self) -> u64 {
         0
     }
@@ -203,7 +187,6 @@ pub trait Incoming: Send {
     fn write(&mut self, records: Vec<(Vec<u8>, Vec<u8>)>) -> Result<(), StorageError>;
     /// Like `write`, with `messages` that are stored as those of `StateStore::write_with_new` are.
     /// No key may come twice.
-    #[doc(hidden)]
     fn write_with_messages(
         &mut self,
         mut records: Vec<(Vec<u8>, Vec<u8>)>,

@@ -46,7 +46,6 @@ pub struct GroupReport {
 }
 
 /// What a check has read, other than the damage in its report. `place` names a file and a position.
-#[doc(hidden)]
 #[derive(Debug)]
 pub enum Seen<'a> {
     /// Damage in a log that a start can rebuild.
@@ -98,7 +97,6 @@ pub fn run(path: &Path, scratch: &[PathBuf]) -> Result<Report, StorageError> {
 
 /// Like `run`, but damaged messages, which a running node repairs, go to `visit` and not into the
 /// report. With `purge_mark_of`, so does damage that a start repairs without a peer.
-#[doc(hidden)]
 pub fn run_with(
     path: &Path,
     scratch: &[PathBuf],

@@ -15,8 +15,6 @@ use crate::interface::error::StorageError;
 use crate::interface::space::{Volume, default_reserve_bytes, free_bytes};
 use crate::interface::stats::disk_bytes;
 
-#[doc(hidden)]
-pub use crate::compat::Who;
 
 /// The plan or result of a recovery.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -121,7 +119,6 @@ pub fn run(path: &Path, policy: IdentityPolicy, now_ms: u64) -> Result<Recovery,
 
 /// The bytes that the volume lacks to hold the node's data a second time, above the default
 /// reserve and as much again for new messages. Call it before `run`.
-#[doc(hidden)]
 pub fn missing_bytes(path: &Path, recovery: &Recovery) -> u64 {
     let data_bytes: u64 = recovery
         .moved
@@ -133,7 +130,6 @@ pub fn missing_bytes(path: &Path, recovery: &Recovery) -> u64 {
 }
 
 /// Deletes the old data that this and earlier recoveries set aside. Returns the bytes that it took.
-#[doc(hidden)]
 pub fn delete_set_aside(path: &Path) -> Result<u64, StorageError> {
     let bytes = set_aside_bytes(path);
     for old in set_aside_folders(path) {

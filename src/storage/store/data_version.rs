@@ -7,7 +7,6 @@ use crate::interface::error::StorageError;
 
 impl Storage {
     /// The number of the last flushed batch of the write-ahead log, or 0 without one.
-    #[doc(hidden)]
     pub fn flushed_batch(&self) -> u64 {
         match &self.backend {
             Backend::File(files) => files.wal.last_batch(),
@@ -19,14 +18,12 @@ impl Storage {
 
     /// The version that the data had at the first start since `confirm_data`. `None` if no peer
     /// needs to check it.
-    #[doc(hidden)]
     pub fn unconfirmed_data(&self) -> Option<DataVersion> {
         self.identity.lock().repair.unconfirmed
     }
 
     /// Ends the check of the data's version. The node may not vote in the `stale` groups until it
     /// has caught up. Durable on return.
-    #[doc(hidden)]
     pub fn confirm_data(&self, stale: &[u16]) -> Result<(), StorageError> {
         self.change_stored(|stored, _| {
             stored.repair.unconfirmed = None;
@@ -38,13 +35,11 @@ impl Storage {
     }
 
     /// The versions of `set_peer_data`, by node id.
-    #[doc(hidden)]
     pub fn peer_data(&self) -> Vec<(u64, DataVersion)> {
         self.identity.lock().repair.peers.clone()
     }
 
     /// Stores the versions that the peers have reported. Durable on return.
-    #[doc(hidden)]
     pub fn set_peer_data(&self, peers: Vec<(u64, DataVersion)>) -> Result<(), StorageError> {
         self.change_stored(|stored, _| {
             stored.repair.peers = peers;

@@ -11,7 +11,6 @@ use crate::interface::space::fits;
 use crate::wal::SegmentCheck;
 
 /// One pass over the files.
-#[doc(hidden)]
 #[derive(Default)]
 pub struct FileCheck {
     stage: Stage,
@@ -31,9 +30,7 @@ enum Stage {
 }
 
 /// The result of one step.
-#[doc(hidden)]
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct CheckedFiles {
     pub bytes: u64,
     /// The number of damaged places that needed no peer.
@@ -44,7 +41,6 @@ pub struct CheckedFiles {
 
 impl Storage {
     /// `None` if there are no open files.
-    #[doc(hidden)]
     pub fn file_check(&self) -> Option<FileCheck> {
         matches!(self.backend, Backend::File(_)).then(FileCheck::default)
     }

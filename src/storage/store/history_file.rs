@@ -15,7 +15,6 @@ const PATH: &str = "state/history";
 
 impl Storage {
     /// The bytes of `set_history`. `None` if they are missing or damaged. Blocks on the disk.
-    #[doc(hidden)]
     pub fn history(&self) -> Option<Vec<u8>> {
         let Backend::File(files) = &self.backend else {
             return None;
@@ -25,7 +24,6 @@ impl Storage {
     }
 
     /// Durable on return. Does nothing without files.
-    #[doc(hidden)]
     pub fn set_history(&self, bytes: &[u8]) -> Result<(), StorageError> {
         let Backend::File(files) = &self.backend else {
             return Ok(());

@@ -116,7 +116,6 @@ impl Storage {
     }
 
     /// The damage for which groups are in quarantine. It does not change while the storage is open.
-    #[doc(hidden)]
     pub fn quarantined(&self) -> Option<&Damage> {
         self.quarantine
             .as_ref()
@@ -124,13 +123,11 @@ impl Storage {
     }
 
     /// The damage that was found outside the quarantine since the start.
-    #[doc(hidden)]
     pub fn found_damage(&self) -> Option<Damage> {
         self.health.damage()
     }
 
     /// Adds `error` to `found_damage`, if it reports damage. The storage keeps working.
-    #[doc(hidden)]
     pub fn note_damage(&self, error: &StorageError) {
         self.health.note_damage(error);
     }
@@ -138,7 +135,6 @@ impl Storage {
     /// Has the next start put `found_damage` in quarantine, and asks for that restart. Does nothing
     /// if there is none, or if the node has no peers. An unreadable log entry or a flipped bit only
     /// needs the restart. Blocks on the disk.
-    #[doc(hidden)]
     pub fn quarantine_found_damage(&self) -> Result<(), StorageError> {
         if *self
             .has_corrected_failure
@@ -178,7 +174,6 @@ impl Storage {
     /// Releases before cluster version 8 cannot read a log from which one group was removed. So
     /// unless `may_clear_groups`, this only extends the quarantine to all groups. Blocks on the
     /// disk.
-    #[doc(hidden)]
     pub fn discard_quarantined(&self, may_clear_groups: bool) -> Result<(), StorageError> {
         let Some(Quarantine {
             damage, unopened, ..
@@ -220,7 +215,6 @@ impl Storage {
 
     /// Empties the log and state of the groups that `discard_quarantined` gave up. `applied` is the
     /// position of an empty state. Call it before any group is loaded. Blocks on the disk.
-    #[doc(hidden)]
     pub fn clear_discarded(&self, applied: &[u8]) -> Result<(), StorageError> {
         let discarded = self.identity.lock().repair.discarded.clone();
         if discarded.is_empty() {
@@ -251,13 +245,11 @@ impl Storage {
     }
 
     /// Why the process must restart in order to go on with a refill.
-    #[doc(hidden)]
     pub fn restart_reason(&self) -> Option<&str> {
         self.restart.get().map(String::as_str)
     }
 
     /// How often this directory's data was found damaged or stale, and refilled.
-    #[doc(hidden)]
     pub fn refills(&self) -> u64 {
         self.identity.lock().repair.refills
     }

@@ -50,7 +50,6 @@ impl Salvage {
 impl Storage {
     /// The damaged state of a group in quarantine. `None` if none of it can be read. Blocks on the
     /// disk.
-    #[doc(hidden)]
     pub fn salvaged_state(&self, group: u16) -> Result<Option<Arc<dyn StateStore>>, StorageError> {
         if let Backend::File(files) = &self.backend {
             return Ok(files.states.group(group));

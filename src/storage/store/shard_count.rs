@@ -6,7 +6,6 @@ use super::{Backend, Storage};
 
 impl Storage {
     /// Declares that no number of shards is configured.
-    #[doc(hidden)]
     #[must_use]
     pub fn following_peers(mut self) -> Self {
         self.follows_peers = true;
@@ -14,7 +13,6 @@ impl Storage {
     }
 
     /// Whether the number is neither configured nor fixed by a cluster, a bootstrap vote or the log.
-    #[doc(hidden)]
     pub fn may_adopt_shards(&self) -> bool {
         let identity = self.identity();
         // A joining node can store entries before the cluster id. `with_shards` keeps their number.
@@ -26,7 +24,6 @@ impl Storage {
     }
 
     /// Asks for a restart with this number, if the node may adopt it. Returns whether it may.
-    #[doc(hidden)]
     pub fn adopt_shards(&self, shards: u16) -> bool {
         if !self.may_adopt_shards() {
             return false;
@@ -41,7 +38,6 @@ impl Storage {
     }
 
     /// The number that `adopt_shards` has accepted.
-    #[doc(hidden)]
     pub fn adopted_shards(&self) -> Option<u16> {
         self.adopted_shards.get().copied()
     }

@@ -25,8 +25,6 @@ use crate::signal::{DropReason, Dropped};
 pub use files::Files;
 pub use line::{ClientInfo, Event, IsSecret};
 
-#[doc(hidden)]
-pub use crate::compat::Who;
 
 /// Capacity of the buffer of unwritten lines.
 const PENDING_BYTES_MAX: usize = 16 * 1024 * 1024;
@@ -145,7 +143,6 @@ impl EventLog {
     }
 
     /// Like [`Self::record`], for a drop with its true cause.
-    #[doc(hidden)]
     pub fn record_drop(&self, dropped: &Dropped) {
         let event = Event::Dropped {
             receiver: &dropped.receiver,

@@ -20,32 +20,26 @@ pub trait Handler: Send + Sync + 'static {
     /// Must return quickly, without blocking.
     fn status(&self) -> StatusReport;
     /// The zone of each member that has one, by the member's name. Part of the status.
-    #[doc(hidden)]
     fn zones(&self) -> BTreeMap<String, String> {
         BTreeMap::new()
     }
     /// Likewise for the flush times.
-    #[doc(hidden)]
     fn flushes(&self) -> BTreeMap<String, Flushes> {
         BTreeMap::new()
     }
     /// Likewise for the cluster version.
-    #[doc(hidden)]
     fn cluster_version(&self) -> Option<u16> {
         None
     }
     /// Likewise for the memory.
-    #[doc(hidden)]
     fn memory(&self) -> BTreeMap<String, MemoryReport> {
         BTreeMap::new()
     }
     /// Likewise for the CPU throttling and the round trips.
-    #[doc(hidden)]
     fn delays(&self) -> BTreeMap<String, Delays> {
         BTreeMap::new()
     }
     /// Takes the connections that begin with an HTTP request. `None` while the node starts.
-    #[doc(hidden)]
     fn api(&self) -> Option<&LocalApi> {
         None
     }
@@ -76,7 +70,6 @@ pub trait Handler: Send + Sync + 'static {
     }
     /// Runs a command in place of the three methods above, for a handler that must wait for other
     /// nodes.
-    #[doc(hidden)]
     fn ask_cluster<'a>(&'a self, _command: &'a Command) -> BoxFuture<'a, Option<Outcome>> {
         Box::pin(async { None })
     }

@@ -19,7 +19,6 @@
 //! and queues from the REST API's admin service, so each has one implementation.
 
 pub mod client;
-mod compat;
 pub mod handler;
 pub(crate) mod listing;
 pub mod protocol;

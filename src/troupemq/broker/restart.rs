@@ -21,7 +21,6 @@ pub(super) struct RestartNeeded(String);
 
 impl BrokerError {
     /// Whether the start found damaged data, which the next start puts in quarantine.
-    #[doc(hidden)]
     pub fn needs_restart(&self) -> bool {
         matches!(self, Self::Runtime(error) if error.get_ref().is_some_and(|inner| inner.is::<RestartNeeded>()))
     }
@@ -29,19 +28,16 @@ impl BrokerError {
 
 impl Broker {
     /// Whether `failure` asks for a restart.
-    #[doc(hidden)]
     pub fn needs_restart(&self) -> bool {
         self.storage.restart_reason().is_some()
     }
 
     /// The variable that the restarted program needs in its environment, with its value.
-    #[doc(hidden)]
     pub fn restart_variable(&self) -> Option<(&'static str, String)> {
         Some((ADOPTED_SHARDS, self.storage.adopted_shards()?.to_string()))
     }
 
     /// Whether the node still serves clients, so that it should stop gracefully before a restart.
-    #[doc(hidden)]
     pub fn is_serving(&self) -> bool {
         self.cluster.is_ready()
             && self.storage.failure().is_none()

@@ -19,8 +19,6 @@ use crate::edge::rest::model::ClusterWithZones;
 
 use super::{EXIT_CONFIG, write_line};
 
-#[doc(hidden)]
-pub use super::compat::run_with;
 
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 #[command(after_long_help = EXAMPLES)]

@@ -11,7 +11,6 @@ use crate::config;
 use crate::connectors::mongodb::MongoSettings;
 
 #[derive(Debug, Clone, PartialEq, Eq, Subcommand)]
-#[non_exhaustive]
 pub enum MongoCommand {
     /// Move dead letters into the collections that refused them
     ///
@@ -23,7 +22,6 @@ pub enum MongoCommand {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
-#[non_exhaustive]
 pub struct ReplayArgs {
     /// The config.xml with the <mongodb> section
     #[arg(long, value_name = "FILE")]

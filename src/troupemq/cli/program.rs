@@ -25,7 +25,6 @@ pub enum Invocation {
 
 // No doc comment: clap would use it as the description of the program.
 #[derive(Debug, Subcommand)]
-#[non_exhaustive]
 pub enum AddedCommand {
     /// Print a shell completion script
     #[command(after_long_help = COMPLETIONS_EXAMPLES)]

@@ -26,10 +26,8 @@ pub use kubemq_topic::kubemq_topic;
 pub use mosquitto::mosquitto;
 pub use proxy::proxy;
 pub use session::session;
-#[doc(hidden)]
 pub use short_text::short_text;
 pub use topic_match::topic_match;
-#[doc(hidden)]
 pub use troupemq_config::tls::fuzz::key_store;
 pub use troupemq_connectors::bridge::fuzz::bridge_packet;
 pub use troupemq_core::draw::Draw;
@@ -37,7 +35,6 @@ pub use troupemq_http::admin::fuzz::user_import;
 pub use troupemq_http::backup::fuzz::backup;
 pub use troupemq_http::sse::fuzz::http_head;
 pub use troupemq_lab::fuzz::{capture, reassembly};
-#[doc(hidden)]
 pub use troupemq_storage::fuzz::stored_file;
 
 pub use crate::cluster::fuzz::peer_frame;

@@ -10,7 +10,6 @@ use crate::sim::plan::{Feature, MIB, Plan, STRATEGIES, Schedule, one_of};
 /// The clients and faults of a run. With `Mixed`, the seed draws them. The others repeat a few
 /// faults, so that nearly every seed exercises one mechanism.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
-#[non_exhaustive]
 pub enum Scenario {
     /// The seed draws the features, faults, flush time and queue limits.
     #[default]

@@ -52,7 +52,7 @@ const CLUSTER: &[&str] = &[
     "leadership",
     "membership",
     "tasks",
-    "start handle compat lib",
+    "start handle lib",
 ];
 /// Lower crates, which `cluster/lib.rs` imports under these names.
 const BELOW_CLUSTER: &[&str] = &[
@@ -125,10 +125,9 @@ fn storage_folders_import_only_from_lower_layers() {
         "directory",
         "store",
         "offline",
-        "compat lib",
+        "lib",
     ];
-    // Public modules re-export their old names from `compat`.
-    check("storage", "crate::", &layers, &["compat", "telemetry"]);
+    check("storage", "crate::", &layers, &["telemetry"]);
 }
 
 #[test]
@@ -142,14 +141,13 @@ fn session_folders_import_only_from_lower_layers() {
         "outbound",
         "handshake",
         "connection",
-        "machine compat lib",
+        "machine lib",
     ];
-    // Public modules re-export their old names from `compat`.
     check(
         "session",
         "crate::",
         &layers,
-        &["compat", "config", "lazy_box", "mqtt", "signal"],
+        &["config", "lazy_box", "mqtt", "signal"],
     );
 }
 
@@ -163,7 +161,7 @@ fn load_folders_import_only_from_lower_layers() {
         "plan",
         "worker",
         "traffic",
-        "scene compat lib",
+        "scene lib",
     ];
     check("load", "crate::", &layers, &["mqtt"]);
 }

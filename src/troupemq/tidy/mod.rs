@@ -38,15 +38,6 @@ fn no_channel_or_mailbox_is_unbounded() {
 }
 
 #[test]
-fn compatibility_code_is_only_re_exported() {
-    // `ServerContext` has released fields of these types.
-    const FIELD_TYPES: &str = "use crate::compat::congestion::{Congestion, Transit};";
-    let mut found = lines_with("", &["compat::"]);
-    found.retain(|line| !line.contains("pub use ") && !line.ends_with(FIELD_TYPES));
-    assert!(found.is_empty(), "{}", found.join("\n"));
-}
-
-#[test]
 fn no_session_is_read_through_an_accessor_that_copies_it() {
     const COPYING: &[&str] = &[
         "state.session(",
@@ -89,7 +80,6 @@ fn few_checks_name_a_version_up_to_that_of_the_previous_release() {
         }
     }
     let mut found = lines_with("", &["since::"]);
-    found.retain(|line| !line.contains("compat.rs:"));
     found.retain(|line| patterns.iter().any(|it| line.contains(it.as_str())));
     let (replay, other): (Vec<_>, Vec<_>) = found
         .into_iter()

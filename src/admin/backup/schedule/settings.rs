@@ -7,7 +7,6 @@ const INTERVAL_MAX_S: i64 = 31 * DAY_S;
 
 /// When the cluster takes backups, and how many it keeps.
 #[derive(Debug, Clone, Copy)]
-#[non_exhaustive]
 pub struct ScheduleSettings {
     pub(super) enabled: bool,
     pub(super) interval_ms: u64,

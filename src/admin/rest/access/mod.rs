@@ -75,7 +75,6 @@ impl Access {
     }
 
     /// Like [`Self::new`]. Single sign-on works only with `start_provider`.
-    #[doc(hidden)]
     pub fn with_provider(
         admin: Arc<Admin>,
         settings: ApiAccess,

@@ -149,9 +149,7 @@ pub struct NodeItem {
 }
 
 /// The cluster as one node sees it, with the members' zones, flush times, delays and memory.
-#[doc(hidden)]
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct ClusterWithZones {
     #[serde(flatten)]
     pub cluster: ClusterResponse,
@@ -209,9 +207,7 @@ impl ClusterWithZones {
 }
 
 /// The flushes of a node's data volume in the last ten seconds.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct Flushes {
     /// The mean time of a flush. An idle node keeps its last value.
     pub milliseconds: f64,
@@ -237,10 +233,8 @@ impl Flushes {
 }
 
 /// The delays that come from a node's CPU limit and from the network.
-#[doc(hidden)]
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Delays {
     /// The percentage of the scheduler's periods of the last ten seconds in which the node used up its CPU limit.
     /// Null if it has no limit.

@@ -3,14 +3,12 @@
 use std::fmt::Write;
 
 /// Whether a character can control a terminal, end a line or reorder text.
-#[doc(hidden)]
 pub fn is_unsafe_to_show(c: char) -> bool {
     c.is_control()
         || matches!(c, '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
 /// Escapes the unsafe characters that JSON allows in strings. The value stays the same.
-#[doc(hidden)]
 pub fn escape_json(json: &str) -> String {
     json.chars()
         .fold(String::with_capacity(json.len()), |mut escaped, c| {

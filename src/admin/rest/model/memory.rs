@@ -12,7 +12,6 @@ use crate::memory;
 /// The memory of a node. Sizes are in bytes.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct MemoryReport {
     /// The memory limit of the process.
     pub limit: u64,

@@ -172,10 +172,8 @@ pub struct QueueItem {
 }
 
 /// A queue, with the end of its grace period.
-#[doc(hidden)]
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
-#[non_exhaustive]
 pub struct ListedQueue {
     #[serde(flatten)]
     pub queue: QueueItem,

@@ -23,7 +23,6 @@ pub use cluster::*;
 pub(crate) use diagnosis::*;
 pub use escape::*;
 pub use management::*;
-#[doc(hidden)]
 pub use memory::MemoryReport;
 pub use message::*;
 pub use timestamp::Timestamp;

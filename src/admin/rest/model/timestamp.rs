@@ -21,7 +21,6 @@ impl Timestamp {
     }
 
     /// `2020-07-20T14:59:50Z`.
-    #[doc(hidden)]
     pub fn without_fraction(self) -> String {
         let text = self.to_string();
         format!("{}Z", text.split('.').next().unwrap_or_default())

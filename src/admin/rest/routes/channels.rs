@@ -43,7 +43,6 @@ pub trait ChannelAdmin: Send + Sync + 'static {
         payload_bytes_max: usize,
     ) -> Pending<'a, Vec<ChannelMessage>>;
     /// Like `peek`, from the sequence `first` on.
-    #[doc(hidden)]
     fn peek_from<'a>(
         &'a self,
         kind: ChannelType,
@@ -59,7 +58,6 @@ pub trait ChannelAdmin: Send + Sync + 'static {
     }
     /// Moves a queue's messages to the queue `to`, or else each to the one that it came from.
     /// Returns their number.
-    #[doc(hidden)]
     fn send_back<'a>(&'a self, _name: &'a str, _to: Option<&'a str>) -> Pending<'a, usize> {
         Box::pin(async { Err(ApiError::not_active()) })
     }

@@ -198,7 +198,6 @@ impl Admin {
         Some(described)
     }
 
-    #[doc(hidden)]
     pub async fn recent_findings(&self) -> RecentFindings {
         let last = self.recent_findings.lock().clone();
         if let Some((_, recent)) = last.filter(|(at, _)| at.elapsed() < OVERVIEW_REUSE) {

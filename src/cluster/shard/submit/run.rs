@@ -22,10 +22,8 @@ const _: () = assert!(
 );
 
 /// The refused commands of a run, by ascending position. All others are done.
-#[doc(hidden)]
 pub type Refusals = Vec<(usize, ReasonCode)>;
 
-#[doc(hidden)]
 #[derive(Debug, Default)]
 pub struct CommandRun {
     pub(crate) commands: Vec<Command>,
@@ -33,7 +31,6 @@ pub struct CommandRun {
 }
 
 /// A command that can be part of a run.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct RunCommand {
     command: Command,

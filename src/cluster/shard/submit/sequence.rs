@@ -35,7 +35,6 @@ impl PublishSequence {
     }
 
     /// Returns true once for each shard.
-    #[doc(hidden)]
     pub fn is_first_claim(&self, shard: ShardId) -> bool {
         1_u64
             .checked_shl(shard.0.into())
@@ -43,13 +42,11 @@ impl PublishSequence {
     }
 
     /// Whether `mark_qos0` was called.
-    #[doc(hidden)]
     pub fn has_qos0(&self) -> bool {
         self.has_qos0.load(Ordering::Relaxed)
     }
 
     /// Records that the connection has published a QoS 0 message.
-    #[doc(hidden)]
     pub fn mark_qos0(&self) {
         self.has_qos0.store(true, Ordering::Relaxed);
     }

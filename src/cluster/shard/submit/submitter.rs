@@ -67,7 +67,6 @@ impl Submitter {
 
     /// When the first and the last command that waits for a large payload were submitted. Later
     /// commands can overtake these.
-    #[doc(hidden)]
     pub fn bulk_span_ms(&self) -> Option<(u64, u64)> {
         self.pending.lock().bulk_span_ms()
     }

@@ -21,7 +21,6 @@ const SECONDS_MAX: u64 = 7 * 86_400;
 
 /// When nodes without data create a new cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-#[non_exhaustive]
 pub enum Bootstrap {
     /// When a majority of the expected nodes have waited a while for the rest.
     Majority,
@@ -34,7 +33,6 @@ pub enum Bootstrap {
 
 /// The membership decisions that a node takes without an operator.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-#[non_exhaustive]
 pub struct MembershipPolicy {
     pub bootstrap: Bootstrap,
     /// A voter that is dead for this long becomes a learner. `None` means never.

@@ -10,7 +10,6 @@ use crate::remote_login::LoginLimits;
 
 /// It has no `Debug`, because a URL may contain a secret.
 #[derive(Clone)]
-#[non_exhaustive]
 pub struct PostgresAuthSettings {
     /// `None` if the element is disabled.
     pub(super) server: Option<Server>,

@@ -18,7 +18,6 @@ const COLUMNS_MAX: usize = 1_000;
 const HOUR_MS: i64 = 3_600_000;
 
 /// The `<postgresql>` section.
-#[non_exhaustive]
 pub struct PostgresSettings {
     /// `None` if the section is disabled.
     pub(super) server: Option<Server>,

@@ -9,7 +9,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::key_order::{KeyOrder, Path, Stage};
 use super::{Dispatched, Dispatcher, MemberKey};
 
-#[doc(hidden)]
 impl Dispatcher {
     /// A dispatcher for `offer_keyed` and `dispatch_keyed`.
     pub fn keyed() -> Self {

@@ -30,7 +30,6 @@ impl MemberState {
     }
 }
 
-#[doc(hidden)]
 impl Dispatcher {
     pub fn begin_interval(&mut self) {
         self.members.edit(|members| {

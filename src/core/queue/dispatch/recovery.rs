@@ -7,7 +7,6 @@ impl Dispatcher {
     /// Records that a member has an entry in flight, which need not have been offered yet. An
     /// unknown member is added with a window of 0. Returns false if the entry is finished or
     /// already in flight.
-    #[doc(hidden)]
     pub fn recover(&mut self, seq: u64, member: MemberKey) -> bool {
         let bytes = self.waiting.get(&seq).or(self.skipped.get(&seq)).copied();
         if self.in_flight.contains_key(&seq) || (bytes.is_none() && seq <= self.offered) {

@@ -5,7 +5,6 @@ use bytestring::ByteString;
 /// A change of the access table. Submit it with `into()`. The outcome is `Done`, or `Stale` if it
 /// had no effect. Each can be repeated.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum AccessCommand {
     /// Sets or removes a record if its text is `expected`.
     Replace {

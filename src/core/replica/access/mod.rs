@@ -18,7 +18,6 @@ use crate::replica::ids::ShardId;
 pub const SHARD: ShardId = ShardId(0);
 
 /// The start of the keys of bans. A backup has other items for them, so it omits these records.
-#[doc(hidden)]
 pub const BANS: &str = "ban/";
 
 /// A backup has no item for a record of the table. So it is an `Item::AwaitsRetained` of this

@@ -47,7 +47,6 @@ impl Import {
 
 /// The records whose effective text has changed.
 #[derive(Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct AccessChanges {
     pub keys: Vec<Arc<str>>,
     /// Any record may have changed.

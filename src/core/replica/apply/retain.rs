@@ -52,7 +52,6 @@ impl State {
     }
 
     /// The version of the latest claim of a client id in this shard.
-    #[doc(hidden)]
     pub fn claimed_version(&self, client: &str) -> Option<u64> {
         self.retained
             .claims
@@ -61,7 +60,6 @@ impl State {
     }
 
     /// The version for a connection's claims, if it is its session's current one.
-    #[doc(hidden)]
     pub fn connect_version(&self, client: &str, connection: ConnectionRef) -> Option<u64> {
         let stored = self.sessions.table.stored(client)?;
         (stored.session.connection == Some(connection)).then_some(stored.stamp.version)

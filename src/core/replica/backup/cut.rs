@@ -184,7 +184,6 @@ impl Cut {
         }))
     }
 
-    #[doc(hidden)]
     pub fn to_wall_ms(&self, shard: ShardId) -> i64 {
         self.to_wall_ms
             .get(usize::from(shard.0))

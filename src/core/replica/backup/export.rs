@@ -421,7 +421,6 @@ impl<'a> Exporter<'a> {
 
 /// Whether the topic has a `$SYS` value. These describe the running cluster, which publishes its
 /// own.
-#[doc(hidden)]
 pub fn is_statistic(topic: &str) -> bool {
     topic.starts_with("$SYS/broker/") && !is_bridge_state(topic)
 }

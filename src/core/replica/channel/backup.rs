@@ -253,7 +253,6 @@ impl Edit<'_> {
 }
 
 /// A channel as a restore finds it, and a cursor over its messages.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct ImportTarget {
     pub retention: Retention,

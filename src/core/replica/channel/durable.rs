@@ -15,7 +15,6 @@ use crate::replica::ids::{ConnectionRef, Incarnation, NodeId, ShardId};
 
 /// Submit it as a `ChannelCommand`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum DurableCommand {
     /// Adds a member to a durable group, which begins at `start` if it is new. `owner` is a hash of
     /// the client id, or 0 if the client cannot resume. Outcome: `Done`, or `Purged` if the

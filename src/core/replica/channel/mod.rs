@@ -47,7 +47,6 @@ pub use transfer::{AcceptCommand, PendingTransfer};
 
 pub use super::records::ChannelId;
 
-#[doc(hidden)]
 pub use {
     durable::DurableCommand,
     durable_group::GROUPS_MAX,

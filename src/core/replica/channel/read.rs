@@ -14,7 +14,6 @@ use crate::replica::records::{ChannelId, ChannelRecord, ReadError, decode};
 
 /// The statistics of a channel.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ChannelSummary {
     pub id: ChannelId,
     pub key: ChannelKey,

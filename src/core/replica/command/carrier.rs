@@ -109,7 +109,6 @@ impl ConsumerCommand {
     }
 
     /// Adds a text to the reports of the messages that this command drops.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_drop_detail(self, detail: &str) -> Self {
         Self {
@@ -254,7 +253,6 @@ fn declare(name: String, texts: Vec<ByteString>, number: u64) -> ConsumerCommand
 
 impl Command {
     /// The command inside an `Extension::With`.
-    #[doc(hidden)]
     pub fn wrapped(&self) -> Option<Box<Self>> {
         if let Self::Channel(carrier) = self
             && let Extension::With { command, .. } = carrier.extension()?
@@ -265,7 +263,6 @@ impl Command {
     }
 
     /// Whether this is an `Extension::ClaimRetained`.
-    #[doc(hidden)]
     pub fn is_retained_claim(&self) -> bool {
         let Self::Channel(carrier) = self else {
             return false;
@@ -399,7 +396,6 @@ fn append_without_name(content: Content) -> ChannelCommand {
 impl RetainedPage {
     /// The page that stores the payload of a retained message as the shard's copy (see
     /// `retained::copies`). Outcome: `Done`.
-    #[doc(hidden)]
     pub fn for_copy(retained: &Message, digest: PayloadDigest) -> Self {
         let message = Arc::new(Message {
             payload: retained.payload.clone(),
@@ -433,7 +429,6 @@ impl RetainedPage {
 impl ConnectCommand {
     /// Makes the outcome `Refused(NotAuthorized)` if the client id has a session of another user.
     /// It needs `since::EXTENSIONS`.
-    #[doc(hidden)]
     pub fn restrict_to_owner(&mut self) {
         self.user_properties
             .push((ByteString::from_static(FOR_OWNER), ByteString::new()));

@@ -24,7 +24,6 @@ use crate::signal::shortage::Shortage;
 /// The fields `epoch` and `connected_at_ms` are the guards of cluster version 8. They have no effect
 /// in a command that carries an `Identity`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Extension {
     /// Removes queued messages that no node can read, whatever their delivery state, and counts
     /// them. It reads nothing from disk, and skips messages that are gone.
@@ -169,7 +168,6 @@ pub enum Extension {
 
 /// A fact that a released command has no field for. A new option is a new variant at the end.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum CommandOption {
     /// The command has no effect on a successor of this.
     OnlyFor(Identity),

@@ -13,7 +13,6 @@ use crate::replica::records::QueueOwner;
 
 /// A name that can be used again. The order of the variants is part of the disk and wire format.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Subject {
     /// A session with its queue, by client id.
     Session(ByteString),

@@ -31,11 +31,8 @@ mod routing_options;
 pub use crate::replica::queues::QueueStep;
 pub use crate::replica::sessions::{SubscriptionRecord, WillRecord};
 pub(super) use carrier::{Operation, carries_node_condition};
-#[doc(hidden)]
 pub use extension::{CommandOption, Extension};
-#[doc(hidden)]
 pub use identity::{Identity, Subject};
-#[doc(hidden)]
 pub use routing_options::RoutingOptions;
 
 /// One Raft entry: the commands that arrived while the previous entry was in flight.
@@ -251,7 +248,6 @@ pub struct PartCommand {
 impl Command {
     /// A command that changes nothing, at any cluster version. When it has its outcome, the local
     /// replica has applied everything that was committed before it.
-    #[doc(hidden)]
     pub fn no_op() -> Self {
         Self::TrimOutbox {
             through: Position::default(),
@@ -260,7 +256,6 @@ impl Command {
 
     /// Whether the command is known to do no harm if it is applied twice. This covers the commands
     /// of a restore.
-    #[doc(hidden)]
     pub fn is_idempotent(&self) -> bool {
         let adds_message = |step: &Step| {
             matches!(
@@ -350,7 +345,6 @@ impl Command {
 
     /// Builds the connect command for a client with send window `window`. A window beyond `u16` is
     /// taken to be `IN_FLIGHT_MAX`.
-    #[doc(hidden)]
     pub fn connect_within(connect: Arc<ConnectCommand>, window: usize) -> Self {
         match u16::try_from(window) {
             Ok(window) if usize::from(window) != IN_FLIGHT_MAX => {

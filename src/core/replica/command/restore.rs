@@ -66,7 +66,6 @@ impl Restore {
     /// A `queue_limit` that marks the queues of `Step::GroupEntry` as waiting for a member. The
     /// next message that is published to such a queue replaces the limit, and so ends the wait. The
     /// value is part of the data format.
-    #[doc(hidden)]
     pub const WAITING_LIMIT: u32 = crate::replica::queues::Groups::WAITING_LIMIT;
 
     /// The approximate encoded size.

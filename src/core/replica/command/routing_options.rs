@@ -29,7 +29,6 @@ pub struct RoutingOptions {
 
 impl Target {
     /// The drop mark. It needs `since::ABANDONED_DROPS`.
-    #[doc(hidden)]
     pub fn drop_mark(shortage: Shortage) -> Self {
         Self::Session {
             client: ByteString::new(),

@@ -14,7 +14,6 @@ pub const PART_BYTES: usize = 512 * 1024;
 /// A payload up to this length is always stored inline.
 pub(crate) const SMALL_BYTES_MAX: usize = 64;
 /// A payload of this length is always stored apart, so that its entry can be read without it.
-#[doc(hidden)]
 pub const APART_BYTES_MIN: usize = 16 * 1024;
 
 /// One of a shard's memory budgets for queued messages that are also on disk.

@@ -6,7 +6,6 @@ use super::reader::DiskReader;
 use crate::replica::records::{PART_HEAD_BYTES, PayloadId, ReadError, RecordKey, missing};
 
 /// A payload on disk. This does not keep it from being deleted.
-#[doc(hidden)]
 #[derive(Debug, Clone)]
 pub struct StoredPayload {
     pub(super) disk: DiskReader,

@@ -19,7 +19,6 @@ pub(crate) struct Stamp {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Status {
     Connected,
     /// The session is stored.
@@ -29,7 +28,6 @@ pub enum Status {
 
 /// The state of a client id after one change.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Presence {
     pub client: ByteString,
     pub username: Option<Arc<str>>,

@@ -133,12 +133,10 @@ impl Fetch {
         })
     }
 
-    #[doc(hidden)]
     pub fn size_bytes(&self) -> usize {
         self.bytes
     }
 
-    #[doc(hidden)]
     pub fn first(&self) -> u64 {
         self.first
     }

@@ -26,7 +26,6 @@ pub struct Position {
 
 /// The owner of a queue. The order of the variants is part of the data format.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum QueueOwner {
     /// A session or a durable consumer, by client id.
     Session(ByteString),

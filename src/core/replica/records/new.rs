@@ -10,9 +10,7 @@ pub(crate) const SUMMARY: u8 = 0xF5;
 const SEARCHED_BYTES: usize = 64;
 
 /// A record that is not on disk yet.
-#[doc(hidden)]
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct NewRecord {
     pub key: Vec<u8>,
     pub value: Vec<u8>,
@@ -22,9 +20,7 @@ pub struct NewRecord {
 }
 
 /// Where a value has its payload.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy)]
-#[non_exhaustive]
 pub struct PayloadSpan {
     pub at: usize,
     pub len: usize,

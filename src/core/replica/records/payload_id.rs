@@ -6,7 +6,6 @@ use sha2::{Digest, Sha256};
 use crate::replica::ids::{Incarnation, NodeId};
 
 /// The whole SHA-256 of a payload, so that no publisher can find two payloads with the same one.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct PayloadDigest(pub(crate) [u8; 32]);
 

@@ -5,7 +5,6 @@ pub trait StoredRecords: Send + Sync {
     /// The value of a record; `None` where there is no such record.
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, ReadError>;
     /// Some bytes of a value, or `None` if it does not have them. The caller must verify them.
-    #[doc(hidden)]
     fn get_unverified(
         &self,
         key: &[u8],
@@ -24,13 +23,11 @@ pub trait StoredRecords: Send + Sync {
         visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
     ) -> Result<(), ReadError>;
     /// Whether no other replica exists, so that a damaged record is lost.
-    #[doc(hidden)]
     fn is_only_copy(&self) -> bool {
         false
     }
     /// Whether every replica can complete an event whose message was damaged
     /// (`State::incomplete_events`).
-    #[doc(hidden)]
     fn has_repair(&self) -> bool {
         false
     }
@@ -46,13 +43,11 @@ const DAMAGED: &str = "a stored message is damaged: ";
 impl ReadError {
     /// The error for one damaged message, which is then repaired or given up while everything else
     /// goes on.
-    #[doc(hidden)]
     pub fn damaged(place: impl std::fmt::Display) -> Self {
         Self(format!("{DAMAGED}{place}"))
     }
 
     /// Whether `damaged` made this error. A reader then tries again later.
-    #[doc(hidden)]
     pub fn is_damaged(&self) -> bool {
         self.0.starts_with(DAMAGED)
     }

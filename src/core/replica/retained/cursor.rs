@@ -28,7 +28,6 @@ impl RetainedCursor {
     }
 
     /// Whether a SUBSCRIBE starts a cursor for a subscription that is not shared.
-    #[doc(hidden)]
     pub fn is_wanted(handling: RetainHandling, existed: bool) -> bool {
         match handling {
             RetainHandling::Send => true,          // [MQTT-3.3.1-9]

@@ -7,10 +7,8 @@ mod store;
 mod tree;
 mod unconfirmed;
 
-#[doc(hidden)]
 pub use copies::COPY_UNUSED_MS;
 pub use tree::{Matching, RetainedTree};
-#[doc(hidden)]
 pub use unconfirmed::UnconfirmedValue;
 
 pub(super) use claims::Claim;

@@ -81,7 +81,6 @@ impl RetainedTree {
 
     /// Up to `max` of the messages of [`Self::matching_after`], and the number of *misses*: topics
     /// that were visited and do not match. The range ends early at `misses_max`.
-    #[doc(hidden)]
     pub fn search(
         &self,
         filter: &str,

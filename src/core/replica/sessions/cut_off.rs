@@ -30,7 +30,6 @@ const TIME_BITS: u32 = 6;
 
 /// The order of the fields is part of the data format.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct CutOff {
     pub node: NodeId,
     pub incarnation: Incarnation,

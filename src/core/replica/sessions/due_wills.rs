@@ -16,7 +16,6 @@ use crate::signal::ConnectionFacts;
 
 /// The order of the fields is part of the data format.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct DueWill {
     pub facts: Arc<ConnectionFacts>,
     pub will: WillRecord,

@@ -77,7 +77,6 @@ impl Session {
     }
 
     /// The prefix of the session's topics.
-    #[doc(hidden)]
     pub fn mount_point(&self) -> Option<&str> {
         self.facts.mount_point()
     }

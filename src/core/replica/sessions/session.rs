@@ -19,7 +19,6 @@ use crate::signal::ConnectionFacts;
 
 /// A client's session. The order of the fields is part of the data format.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct StoredSession {
     pub client: ByteString,
     /// The connection, while there is one.
@@ -122,7 +121,6 @@ impl StoredSession {
     }
 
     /// The prefix of the session's topics.
-    #[doc(hidden)]
     pub fn mount_point(&self) -> Option<&str> {
         self.facts.mount_point()
     }
@@ -137,7 +135,6 @@ impl StoredSession {
     }
 
     /// The filters that begin with `prefix` and are not shared. No others are visited.
-    #[doc(hidden)]
     pub fn filters_starting_with(&self, prefix: &'static str) -> impl Iterator<Item = &ByteString> {
         let first = SubscriptionFilter {
             share: None,

@@ -104,7 +104,6 @@ impl State {
     }
 
     /// Like `peek_queue`, from the sequence `first` on.
-    #[doc(hidden)]
     pub fn peek_queue_from(
         &self,
         key: &ChannelKey,
@@ -188,7 +187,6 @@ impl State {
 
     /// Whether a member of a durable group should claim events now. `received` is as in
     /// `DurableCommand::Claim`.
-    #[doc(hidden)]
     pub fn durable_turn(
         &self,
         key: &ChannelKey,
@@ -204,13 +202,11 @@ impl State {
     }
 
     /// The position of the subscription that a session of this shard stores under `filter`.
-    #[doc(hidden)]
     pub fn session_position(&self, client: &str, filter: &str) -> Option<&SessionPosition> {
         self.channels.positions.get(client)?.get(filter)
     }
 
     /// Whether a queue would accept a message of this size now.
-    #[doc(hidden)]
     pub fn queue_has_room(&self, key: &ChannelKey, capacity: Capacity, bytes: u64) -> bool {
         self.channels
             .find(key)
@@ -219,7 +215,6 @@ impl State {
 
     /// The first page of the staged messages that precede all of `pending_transfers`, with their
     /// numbers.
-    #[doc(hidden)]
     pub fn staged_messages(&self) -> Vec<(u64, Staged)> {
         self.channels.staged_page()
     }
@@ -274,7 +269,6 @@ impl State {
     }
 
     /// The first event that a group of a store has yet to confirm.
-    #[doc(hidden)]
     pub fn group_position(&self, store: &ByteString, group: &ByteString) -> Option<u64> {
         let (_, channel) = self
             .channels
@@ -283,14 +277,12 @@ impl State {
     }
 
     /// Lists a queue's messages in one step, because they move between places.
-    #[doc(hidden)]
     pub fn import_target(&self, key: &ChannelKey) -> Option<ImportTarget> {
         self.channels.import_target(key)
     }
 
     /// The next page of the messages that the channel held at `import_target`. `None` after the
     /// last.
-    #[doc(hidden)]
     pub fn read_import_target(&self, target: &mut ImportTarget) -> Option<MessageRead> {
         if !target.unread_events.is_empty() {
             let (read, next) = self.read_events(target.id, target.unread_events.clone())?;

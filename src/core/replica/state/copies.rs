@@ -15,19 +15,16 @@ use crate::replica::retained::RetainedCopy;
 
 impl State {
     /// Whether a page can name this payload by its digest.
-    #[doc(hidden)]
     pub fn has_copy(&self, digest: &PayloadDigest) -> bool {
         self.retained.copies.payload(digest).is_some()
     }
 
     /// Whether the shard has this copy, or a node has claimed its upload.
-    #[doc(hidden)]
     pub fn expects_copy(&self, digest: &PayloadDigest) -> bool {
         self.retained.copies.get(digest).is_some()
     }
 
     /// How a page names a message that was read from this shard, if it needs no copy.
-    #[doc(hidden)]
     pub fn own_retained_header(&self, message: &Message) -> Option<Arc<Message>> {
         let retained = self.retained.tree.get(&message.topic)?;
         let is_same = place(&retained.payload) == place(&message.payload);
@@ -36,7 +33,6 @@ impl State {
     }
 
     /// The command that deletes up to `max` copies which have been unused for long.
-    #[doc(hidden)]
     pub fn forget_unused_copies(&self, now_ms: u64, max: usize) -> Option<Command> {
         let digests: Vec<_> = self.retained.copies.expired(now_ms).take(max).collect();
         (!digests.is_empty()).then(|| Extension::ForgetCopies(digests).into())

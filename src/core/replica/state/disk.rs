@@ -48,7 +48,6 @@ impl State {
     }
 
     /// Whether dispatchers and connectors hold half of their budget for fetched payloads.
-    #[doc(hidden)]
     pub fn is_fetch_budget_short(&self) -> bool {
         self.disk
             .as_ref()
@@ -57,7 +56,6 @@ impl State {
 
     /// The topics of the retained messages, outbox events and uploads that `load` left out, because
     /// their only copy is damaged.
-    #[doc(hidden)]
     pub fn take_lost_at_load(&mut self) -> Vec<String> {
         std::mem::take(&mut self.lost_at_load)
     }

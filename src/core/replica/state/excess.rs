@@ -36,7 +36,6 @@ pub(crate) struct Plan {
 
 /// What a queue in its grace period offers to publishers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Grace {
     /// The entries beyond its limit that it takes in any case, because it has held them before.
     pub beyond_limit: u32,
@@ -234,13 +233,11 @@ impl State {
     }
 
     /// Whether a session's queue has no room for another message of the size that it holds.
-    #[doc(hidden)]
     pub fn is_full(&self, client: &ByteString) -> bool {
         self.is_queue_full(&QueueOwner::Session(client.clone()))
     }
 
     /// Like `is_full`, for any queue.
-    #[doc(hidden)]
     pub fn is_queue_full(&self, owner: &QueueOwner) -> bool {
         let last = self.queue_of(owner).and_then(|queue| queue.entries.back());
         let bytes = usize::try_from(last.map_or(0, Slot::bytes)).unwrap_or(usize::MAX);
@@ -254,7 +251,6 @@ impl State {
 
     /// Whether an offline session's queue drops every published message until `until_ms` by the
     /// local wall clock, unless its client connects or an operator purges it.
-    #[doc(hidden)]
     pub fn drops_while_offline(&self, client: &ByteString, until_ms: u64) -> bool {
         let Some(stored) = self.sessions.table.stored(client) else {
             return false;
@@ -274,7 +270,6 @@ impl State {
     }
 
     /// `None` if a queue has no grace period, or that has ended.
-    #[doc(hidden)]
     pub fn grace(&self, owner: &QueueOwner) -> Option<Grace> {
         let mut bounds = self.with_excess(Bounds::NONE, false);
         if let QueueOwner::Session(client) = owner {
@@ -309,7 +304,6 @@ impl State {
     /// When a queue that takes messages beyond its limit will stop doing so, unless its subscriber
     /// catches up. The time is by the local wall clock, and on an idle shard it can be in the past.
     /// `None` if the queue is below its limit, or may drop messages already.
-    #[doc(hidden)]
     pub fn grace_end_ms(&self, owner: &QueueOwner) -> Option<u64> {
         let (queue, head) = self.queue_and_head(owner)?;
         let excess = self.excess_of(owner);
@@ -329,7 +323,6 @@ impl State {
     }
 
     /// The number of a queue's entries that do not count towards its limit, because of a burst.
-    #[doc(hidden)]
     pub fn exempt_entries(&self, owner: &QueueOwner) -> u32 {
         self.excesses.get(owner).map_or(0, |it| it.exempt)
     }
@@ -369,13 +362,11 @@ impl State {
     }
 
     /// `now_ms` is in shard time.
-    #[doc(hidden)]
     pub fn has_expired_excess(&self, now_ms: u64) -> bool {
         self.queues_with_expired_excess(now_ms).next().is_some()
     }
 
     /// The next commands that make room for other messages.
-    #[doc(hidden)]
     pub fn drop_excess_commands(&self, now_ms: u64) -> Vec<Command> {
         let mut batch = Held::default();
         self.queues_with_expired_excess(now_ms)
@@ -399,7 +390,6 @@ impl State {
     }
 
     /// The command that tells the shard what the cluster lacks for new excess. `None` if it knows.
-    #[doc(hidden)]
     pub fn shortage_command(&self, shortage: Option<Shortage>) -> Option<Command> {
         (self.rules.has(since::GRACE_PERIODS) && self.excesses.shortage != shortage)
             .then(|| Extension::SetShortage(shortage).into())

@@ -7,7 +7,6 @@ impl State {
     /// The memory of all stored items, in constant time. Replicas differ only by the payloads that
     /// they store apart. It leaves out the bounded tables that no deletion empties: the outbox, the
     /// presence log, claims, cut-offs and caches. `Table::footprint` has the filters and groups.
-    #[doc(hidden)]
     pub fn footprint(&self) -> Footprint {
         let without_disk = |bytes| if self.disk.is_none() { bytes } else { 0 };
         let payloads = Footprint {
@@ -20,7 +19,6 @@ impl State {
     }
 
     /// What a topic's retained message adds to the footprint.
-    #[doc(hidden)]
     pub fn retained_price(&self, topic: &str) -> Option<u64> {
         self.retained
             .tree

@@ -8,14 +8,12 @@ use crate::replica::ids::ConnectionRef;
 
 impl State {
     /// The present holder of a name. Read it together with the state that a command is based on.
-    #[doc(hidden)]
     pub fn identity(&self, subject: Subject) -> Option<Identity> {
         let number = self.number_of(&subject)?;
         Some(Identity { subject, number })
     }
 
     /// The identity of a client's connection, if it has one that `is_meant` accepts.
-    #[doc(hidden)]
     pub fn connection_identity(
         &self,
         client: &ByteString,
@@ -29,7 +27,6 @@ impl State {
 
     /// The number in the identity of a name's present holder. It is the log index of its creation,
     /// or 0 if that was before cluster version 9. A channel has its own number.
-    #[doc(hidden)]
     pub fn number_of(&self, subject: &Subject) -> Option<u64> {
         Some(match subject {
             Subject::Session(client) => self.sessions.lifetime(client)?.created,
@@ -43,7 +40,6 @@ impl State {
     }
 
     /// Whether the name has passed to a successor.
-    #[doc(hidden)]
     pub fn is_replaced(&self, identity: &Identity) -> bool {
         self.number_of(&identity.subject)
             .is_some_and(|number| number > identity.number)

@@ -352,7 +352,6 @@ impl State {
 
     /// What `load` takes in place of a part of a payload, for a state with a disk. It is made from
     /// the first bytes and the length of the value, and is never stored.
-    #[doc(hidden)]
     pub fn summary_of_part(key: &[u8], head: &[u8], value_len: usize) -> Option<Vec<u8>> {
         let RecordKey::PayloadPart(..) = RecordKey::decode(key).ok()? else {
             return None;
@@ -364,7 +363,6 @@ impl State {
 
     /// Like `load`, for a record whose value has the right length but cannot be trusted. Returns
     /// false if the state cannot do without its content.
-    #[doc(hidden)]
     pub fn load_damaged(&mut self, key: &[u8], unverified: &[u8]) -> bool {
         let Ok(RecordKey::PayloadPart(id, ordinal)) = RecordKey::decode(key) else {
             return false;

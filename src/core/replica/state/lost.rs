@@ -13,7 +13,6 @@ const CLIENTS_MAX: usize = 256;
 const BYTES_MAX: u64 = 256 * 1024;
 
 /// One pass over the sessions of a shard.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct LostScan {
     of: (NodeId, Incarnation),

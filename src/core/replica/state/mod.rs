@@ -189,7 +189,6 @@ impl State {
 
     /// Sets the cluster's number of shards. All replicas must get the same, because it changes
     /// limits of `apply`.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_shards(mut self, shards: u16) -> Self {
         self.shards = shards;
@@ -226,32 +225,27 @@ impl State {
     }
 
     /// The access table. It is empty except in `access::SHARD`.
-    #[doc(hidden)]
     pub fn access(&self) -> &AccessTable {
         &self.access
     }
 
     /// The changes of the access table since the last call, if there are any.
-    #[doc(hidden)]
     pub fn take_access_changes(&mut self) -> Option<AccessChanges> {
         self.access.take_changes()
     }
 
     /// The session of a client.
-    #[doc(hidden)]
     pub fn stored_session(&self, client: &str) -> Option<&StoredSession> {
         self.sessions.get(client)
     }
 
     /// All sessions in client id order. This sorts them, so avoid it on hot paths.
-    #[doc(hidden)]
     pub fn stored_sessions(&self) -> Box<dyn Iterator<Item = &StoredSession> + '_> {
         Box::new(self.sessions.table.in_order().into_iter())
     }
 
     /// The sessions whose client ids follow `after`, in order. The first call builds an index, and
     /// later ones cost one search.
-    #[doc(hidden)]
     pub fn stored_sessions_after<'a>(
         &'a self,
         after: Option<&str>,
@@ -260,7 +254,6 @@ impl State {
     }
 
     /// All sessions in arbitrary order, for counting.
-    #[doc(hidden)]
     pub fn stored_sessions_to_count(&self) -> impl Iterator<Item = &StoredSession> {
         self.sessions.table.unordered()
     }
@@ -310,7 +303,6 @@ impl State {
     }
 
     /// The sessions of this shard that belong to parts of the broker.
-    #[doc(hidden)]
     pub fn stored_internal_sessions(&self) -> impl Iterator<Item = &StoredSession> {
         let live = self
             .head
@@ -325,7 +317,6 @@ impl State {
     }
 
     /// A checkpoint that was never written has revision 0 and no text.
-    #[doc(hidden)]
     pub fn checkpoint(&self, name: &str) -> Checkpoint {
         self.sessions
             .checkpoints
@@ -337,7 +328,6 @@ impl State {
     /// The command that changes whether a consumer keeps expired messages, or `None` if the setting
     /// is `keep` already. It needs the cluster version of checkpoints, and may precede the
     /// declaration.
-    #[doc(hidden)]
     pub fn keep_expired_command(&self, name: &str, keep: bool) -> Option<ConsumerCommand> {
         let client = client_id(name);
         keep_expired_change(&self.checkpoint(&client), keep)
@@ -362,25 +352,21 @@ impl State {
     }
 
     /// The shared subscriptions that wait for a member, once for each of their waits in this shard.
-    #[doc(hidden)]
     pub fn waiting_groups(&self) -> impl Iterator<Item = &GroupId> {
         self.waits.until_ms.keys().map(|(group, _)| group)
     }
 
     /// The value of the last `Extension::SetMemberWait`.
-    #[doc(hidden)]
     pub fn member_wait_s(&self) -> Option<u32> {
         self.waits.seconds
     }
 
     /// The cluster version and the grace period of the last `Extension::Configure`, or 0.
-    #[doc(hidden)]
     pub fn configured(&self) -> (u16, u32) {
         (self.rules.version, self.rules.grace_s)
     }
 
     /// The rest of the last `apply`'s output.
-    #[doc(hidden)]
     pub fn take_queue_events(&mut self) -> Vec<QueueEvent> {
         std::mem::take(&mut self.queue_events)
     }
@@ -397,28 +383,24 @@ impl State {
     }
 
     /// Like `retained_matching`, for one topic.
-    #[doc(hidden)]
     pub fn retained_message(&self, topic: &str, now_ms: u64) -> Option<Arc<Message>> {
         let message = self.in_local_time(self.retained.tree.get(topic)?);
         (!message.is_expired(now_ms)).then_some(message)
     }
 
     /// The log index of the last `QueueEvent::Retained`, or 0 if this replica has emitted none.
-    #[doc(hidden)]
     pub fn retained_changed_index(&self) -> u64 {
         self.retained.changed_index
     }
 
     /// Makes a snapshot that replaces `former` count as the next change of retained messages. It is
     /// at least one entry ahead, so later changes have higher indexes.
-    #[doc(hidden)]
     pub fn count_retained_change_after(&mut self, former: &Self) {
         self.retained.changed_index = former.retained.changed_index + 1;
     }
 
     /// Each topic's retained message in `former` and in this state, in shard time. Topics whose
     /// message has only expired are left out.
-    #[doc(hidden)]
     pub fn retained_beside<'a>(
         &'a self,
         former: &'a Self,
@@ -500,7 +482,6 @@ impl State {
     }
 
     /// Whether `is_wanted` accepts any event of the outbox after `after`.
-    #[doc(hidden)]
     pub fn outbox_has(&self, after: Position, is_wanted: impl Fn(&OutboxEvent) -> bool) -> bool {
         self.outbox
             .events()
@@ -531,7 +512,6 @@ impl State {
 
     /// The outbox's last message with RETAIN for each matching topic after `after`, in topic order
     /// and in shard time.
-    #[doc(hidden)]
     pub fn to_retain_matching<'a>(
         &'a self,
         filter: &'a str,
@@ -541,7 +521,6 @@ impl State {
     }
 
     /// The position of a client's last message with RETAIN on a topic in the outbox.
-    #[doc(hidden)]
     pub fn to_retain_position(&self, client: &ByteString, topic: &ByteString) -> Option<Position> {
         self.outbox.to_retain().position(client, topic)
     }
@@ -579,7 +558,6 @@ impl State {
 
     /// Like `last_at_ms`, on this node's wall clock. The replica has everything that was committed
     /// before then.
-    #[doc(hidden)]
     pub fn last_at_local_ms(&self) -> u64 {
         self.head
             .last_at_ms
@@ -600,7 +578,6 @@ impl State {
         }
     }
 
-    #[doc(hidden)]
     pub fn local_skew_ms(&self) -> i64 {
         self.local_skew_ms.load(Ordering::Relaxed)
     }

@@ -22,7 +22,6 @@ const BEHIND_MS: u64 = 2_000;
 
 /// What a reader knows when it begins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Start {
     /// Nothing. It gets each session.
     Snapshot,
@@ -125,19 +124,16 @@ impl PresenceCursor {
 impl State {
     /// Sets how many bytes of ended sessions this replica remembers, from the next entry on. With
     /// `None` it keeps nothing for readers of presence.
-    #[doc(hidden)]
     pub fn keep_presence(&mut self, ended_bytes_max: Option<usize>) {
         self.presence.ended_bytes_max = ended_bytes_max;
     }
 
     /// No change so far has a higher version.
-    #[doc(hidden)]
     pub fn presence_version(&self) -> u64 {
         self.presence.versions().last
     }
 
     /// The state of a client id that has a session, or whose ended session is remembered.
-    #[doc(hidden)]
     pub fn presence_of(&self, client: &str) -> Option<Presence> {
         self.current_presence(client)
             .map(|presence| self.presence_in_local_time(presence))
@@ -145,7 +141,6 @@ impl State {
 
     /// Fills the empty `states` with up to `max` states, and returns whether more may be ready.
     /// `now_ms` is this node's wall clock.
-    #[doc(hidden)]
     pub fn read_presence(
         &self,
         cursor: &mut PresenceCursor,

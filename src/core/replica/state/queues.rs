@@ -49,7 +49,6 @@ impl State {
 
     /// The number of entries in a session's queue, or `None` if the queue is full, so that a
     /// published message does not make it longer.
-    #[doc(hidden)]
     pub fn growing_len(&self, client: &str) -> Option<usize> {
         let Some(session) = self.sessions.get(client) else {
             return Some(0);
@@ -64,7 +63,6 @@ impl State {
 
     /// For how long a session has been offline at `now_ms` in shard time, or at the last entry if that
     /// is later. It is 0 for any other client.
-    #[doc(hidden)]
     pub fn offline_ms(&self, client: &str, now_ms: u64) -> u64 {
         let offline =
             (self.sessions.table.stored(client)).filter(|it| it.session.connection.is_none());
@@ -73,7 +71,6 @@ impl State {
     }
 
     /// Like `growing_len`, for a shared subscription.
-    #[doc(hidden)]
     pub fn group_growing_len(&self, group: &GroupId) -> Option<usize> {
         let bounds = self
             .groups
@@ -86,13 +83,11 @@ impl State {
     }
 
     /// The part of a shared queue that does not count towards its limits.
-    #[doc(hidden)]
     pub fn held(&self, group: &GroupId) -> Held {
         self.groups.held(group)
     }
 
     /// Whether exempting `held` would give a shared queue more room.
-    #[doc(hidden)]
     pub fn is_more_held(&self, group: &GroupId, held: Held) -> bool {
         let known = self.groups.held(group);
         self.groups
@@ -112,7 +107,6 @@ impl State {
     }
 
     /// What the tenant with this prefix holds in this replica.
-    #[doc(hidden)]
     pub fn tenant_usage(&self, tenant: &str) -> Usage {
         self.queues.tenants.usage.get(tenant) + self.retained.tenants.get(tenant)
     }
@@ -182,7 +176,6 @@ impl State {
     }
 
     /// Like `assigned_after`, with each entry's `seq`.
-    #[doc(hidden)]
     pub fn unsent_assigned(
         &self,
         client: &ByteString,
@@ -200,7 +193,6 @@ impl State {
     }
 
     /// The retained values that a session's next connection must check.
-    #[doc(hidden)]
     pub fn unconfirmed_values(&self, client: &str) -> &[UnconfirmedValue] {
         self.retained
             .unconfirmed
@@ -210,7 +202,6 @@ impl State {
 
     /// Whether a connected client has entries from a shared subscription that have not had their
     /// PUBREC.
-    #[doc(hidden)]
     pub fn is_receiving_assigned(&self, client: &ByteString, group: &GroupId) -> bool {
         self.sessions
             .get(client)
@@ -224,13 +215,11 @@ impl State {
 
     /// The entries with `seq > after` that members have returned to a shared queue since this
     /// replica was loaded. Some may have left it again.
-    #[doc(hidden)]
     pub fn returned_to_group(&self, group: &GroupId, after: u64) -> Vec<ReturnedEntry> {
         self.groups.returned.after(group, after)
     }
 
     /// Whether a shared subscription has restored messages that stay although it has no member.
-    #[doc(hidden)]
     pub fn waits_for_member(&self, group: &GroupId) -> bool {
         self.groups.get(group).is_some_and(|kept| {
             kept.queue_head.limit == Restore::WAITING_LIMIT && !kept.queue.entries.is_empty()
@@ -238,7 +227,6 @@ impl State {
     }
 
     /// The shared subscriptions for which `waits_for_member` holds.
-    #[doc(hidden)]
     pub fn groups_waiting_for_member(&self) -> impl Iterator<Item = &GroupId> {
         self.groups
             .restored
@@ -247,7 +235,6 @@ impl State {
     }
 
     /// How many more entries of retained origin a session's queue takes.
-    #[doc(hidden)]
     pub fn retained_room(&self, client: &str) -> usize {
         RETAINED_ORIGIN_MAX.saturating_sub(
             self.sessions
@@ -257,7 +244,6 @@ impl State {
     }
 
     /// Whether the entry at this position of a session's queue has had its PUBREC.
-    #[doc(hidden)]
     pub fn awaits_pubcomp(&self, client: &str, seq: u64) -> bool {
         let slot = self
             .sessions
@@ -286,7 +272,6 @@ impl State {
 
     /// A connection's read of up to `max` entries on disk that directly follow `after`. It exceeds
     /// `bytes_max` only with a single entry, and never waits for the budget of fetched payloads.
-    #[doc(hidden)]
     pub fn fetch_after(
         &self,
         owner: QueueOwner,
@@ -300,7 +285,6 @@ impl State {
 
     /// Like `fetch_after`, for the small entries of a session's queue, if the queue still has this
     /// number.
-    #[doc(hidden)]
     pub fn fetch_ahead(
         &self,
         client: &str,
@@ -322,7 +306,6 @@ impl State {
     }
 
     /// The payload of an entry, if it can be read from disk in ranges.
-    #[doc(hidden)]
     pub fn stored_payload(&self, owner: &QueueOwner, seq: u64) -> Option<StoredPayload> {
         let queue = self.queue_of_owner(owner)?;
         let slot = queue.entries.get(queue.find(seq)?)?;
@@ -366,7 +349,6 @@ impl State {
     }
 
     /// The entries of a session's send window with `seq > after` that have expired at `wall_ms`.
-    #[doc(hidden)]
     pub fn expired_in_window(&self, client: &str, after: u64, wall_ms: u64) -> Vec<u64> {
         let Some(session) = self.sessions.get(client) else {
             return Vec::new();
@@ -396,7 +378,6 @@ impl State {
     ///
     /// A client may pass a message on at its PUBREL, so no release overtakes a QoS 2 message that
     /// waits for its PUBREC. `suspended` of the earlier entries are not in flight.
-    #[doc(hidden)]
     pub fn releasable(
         &self,
         client: &str,

@@ -8,9 +8,7 @@ use crate::replica::queues::{Slot, decode_entry};
 use crate::replica::records::{ChannelRecord, RecordKey, decode_part};
 
 /// How a record with a message is stored.
-#[doc(hidden)]
 #[derive(Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct MessageLayout {
     /// The bytes at the start of the value that stay in the state's own records.
     pub head_bytes: usize,

@@ -31,7 +31,6 @@ const HOLDERS_MAX: usize = 16;
 /// What a replica asks of another. It travels between nodes, so the order of variants and fields is
 /// fixed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Wanted {
     /// The queue entry with this key.
     Entry { key: Bytes, with_payload: bool },
@@ -83,7 +82,6 @@ type Dependants = BTreeMap<QueueOwner, Vec<u64>>;
 
 impl State {
     /// The source for each of these damaged records.
-    #[doc(hidden)]
     pub fn sources(&self, keys: &[Vec<u8>]) -> Vec<Source> {
         let keys: Vec<Option<RecordKey>> =
             keys.iter().map(|key| RecordKey::decode(key).ok()).collect();
@@ -158,7 +156,6 @@ impl State {
 
     /// The keys of the outbox events that move or report a message, and lack it because it was
     /// damaged here. The other replicas keep such an event until all shards have consumed it.
-    #[doc(hidden)]
     pub fn incomplete_events(&self) -> impl ExactSizeIterator<Item = Vec<u8>> {
         self.outbox
             .incomplete()
@@ -167,7 +164,6 @@ impl State {
     }
 
     /// Like `outbox_after`, but ends before an incomplete event.
-    #[doc(hidden)]
     pub fn complete_events_after(
         &self,
         after: Position,
@@ -187,7 +183,6 @@ impl State {
 
     /// Completes an event with a peer's copy. Without one, a move becomes the report of a dropped
     /// message, and a report stays without content. Returns whether the event was incomplete.
-    #[doc(hidden)]
     pub fn complete_event(&mut self, key: &[u8], copy: Option<&[u8]>) -> bool {
         let Ok(RecordKey::Outbox(position)) = RecordKey::decode(key) else {
             return false;
@@ -204,13 +199,11 @@ impl State {
     }
 
     /// Whether this is the key of an outbox event that moves a message to another queue.
-    #[doc(hidden)]
     pub fn is_move(&self, key: &[u8]) -> bool {
         matches!(RecordKey::decode(key), Ok(RecordKey::Outbox(position)) if self.outbox.get(position).and_then(report_of_move).is_some())
     }
 
     /// This replica's value for a record, made from a peer's copy. The store must verify it.
-    #[doc(hidden)]
     pub fn value_from_copy(&self, key: &[u8], copy: &[u8]) -> Option<Vec<u8>> {
         let parsed = RecordKey::decode(key).ok()?;
         if let RecordKey::Entry(owner, seq) = &parsed {
@@ -224,7 +217,6 @@ impl State {
 
     /// Prepares the read of a copy for another replica. This one has applied the log at least up to
     /// `applied`.
-    #[doc(hidden)]
     pub fn read_copy(&self, wanted: Wanted, applied: u64) -> CopyRead {
         let on_disk = || self.disk.clone().map(Found::OnDisk);
         let (Wanted::Entry { key, .. }
@@ -274,7 +266,6 @@ impl State {
 
     /// Like `read_copy`, for records that were not loaded and may be outdated. It finds no event,
     /// because the other replica has no checksum with which to verify one.
-    #[doc(hidden)]
     pub fn read_stored_copy(&self, wanted: Wanted) -> CopyRead {
         let is_event = matches!(wanted, Wanted::Event { .. });
         let disk = self.disk.clone().filter(|_| !is_event);
@@ -286,7 +277,6 @@ impl State {
 
     /// The commands that give up the retained copies and the queued messages which need these
     /// records, each with its number of messages.
-    #[doc(hidden)]
     pub fn discards_of_damaged(&self, keys: &[Vec<u8>]) -> Vec<(Command, u64)> {
         let discard = |(owner, seqs): (QueueOwner, Vec<u64>)| {
             let messages = seqs.len() as u64;
@@ -358,7 +348,6 @@ impl State {
     }
 
     /// The name of the channel that a record is a message of.
-    #[doc(hidden)]
     pub fn channel_of_record(&self, key: &[u8]) -> Option<String> {
         let Ok(RecordKey::Channel(ChannelRecord::Message(id, _))) = RecordKey::decode(key) else {
             return None;

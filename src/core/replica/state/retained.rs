@@ -10,12 +10,10 @@ use crate::replica::retained::cursor::RetainedRange;
 
 impl State {
     /// The most topics that one step of a search visits without a match.
-    #[doc(hidden)]
     pub const SEARCH_MISSES_MAX: usize = 1024;
 
     /// Like `retained_range`, but with bounded work: a range may be empty and still have a
     /// successor. Also returns the number of visited topics that do not match.
-    #[doc(hidden)]
     pub fn search_retained(
         &self,
         filter: &str,
@@ -32,7 +30,6 @@ impl State {
 
     /// Like `search_retained`, for the outbox's wanted messages with RETAIN, including deletions and
     /// expired ones. It searches after the first of `bounds`, up to and including the second.
-    #[doc(hidden)]
     pub fn search_to_retain(
         &self,
         filter: &str,
@@ -51,7 +48,6 @@ impl State {
     }
 
     /// The first `max` topics with a retained message that begin with `start`.
-    #[doc(hidden)]
     pub fn retained_topics_from(&self, start: &str, max: usize) -> Vec<ByteString> {
         self.retained
             .tree

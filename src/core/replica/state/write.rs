@@ -15,7 +15,6 @@ impl State {
     /// Writes each session in the inline format from its next change on, and stores the versions of
     /// presence. Older releases cannot read that, in a data directory or in a snapshot, so call it
     /// only from `since::INLINE_SESSIONS`.
-    #[doc(hidden)]
     pub fn allow_inline_sessions(&mut self) {
         self.session_format = SessionFormat::Inline;
         self.presence.store(&mut self.dirty);
@@ -37,7 +36,6 @@ impl State {
 
     /// Like `take_changes`, but lists apart the new records with messages, of which the disk has no
     /// earlier version. Those of one queue, channel or payload are adjacent and in order.
-    #[doc(hidden)]
     pub fn take_changes_and_new(&mut self) -> (Vec<RecordChange>, Vec<NewRecord>) {
         let with_start = |owner| {
             Some(NewEntries {
@@ -236,7 +234,6 @@ impl State {
     }
 
     /// The new queue entries among the `unwritten` records.
-    #[doc(hidden)]
     pub fn unwritten_entries(&self) -> usize {
         self.dirty.new_entries()
     }

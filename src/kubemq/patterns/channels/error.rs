@@ -8,7 +8,6 @@ use super::name::NAME_BYTES_MAX;
 
 /// Why an operation failed. It had no effect, unless the error is `OutcomeUnknown`.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum ChannelError {
     #[error("Error 102: invalid channel value, cannot be empty")]
     EmptyName,

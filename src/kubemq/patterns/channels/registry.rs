@@ -20,7 +20,6 @@ const CHUNK: usize = 256;
 
 /// A channel and its statistics, for the whole cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ChannelInfo {
     pub pattern: Pattern,
     pub name: ByteString,

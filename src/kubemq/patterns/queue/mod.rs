@@ -121,7 +121,6 @@ impl Queues {
     }
 
     /// Like `peek`, from the sequence `first` on.
-    #[doc(hidden)]
     pub async fn peek_from(
         &self,
         channel: &str,

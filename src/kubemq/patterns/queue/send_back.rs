@@ -10,7 +10,6 @@ impl Queues {
     /// Moves the messages that wait now to the queue `to`, or else each to the queue that it came
     /// from, and returns their number. A message is in one of the two queues at all times, also if
     /// this fails.
-    #[doc(hidden)]
     pub async fn send_back(&self, channel: &str, to: Option<&str>) -> Result<usize> {
         // Later messages stay, so that this ends although more arrive.
         let last = self

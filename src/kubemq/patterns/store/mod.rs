@@ -130,7 +130,6 @@ impl Store {
 
     /// Like `subscribe`. With a client id, the events go to a stream whose buffers may be lost, so
     /// `Subscription::next` confirms nothing to a group.
-    #[doc(hidden)]
     pub async fn subscribe_for(
         &self,
         client_id: Option<&str>,

@@ -38,7 +38,6 @@ impl JwtKeyReloader {
     }
 
     /// With further keys from a URL, the files need no key for the accepted algorithms.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_key_url(self, has_key_url: bool) -> Self {
         Self {

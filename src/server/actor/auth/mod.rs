@@ -18,25 +18,18 @@
 //! | `enforce/withdrawal.rs`, `enforce/withdrawn.rs` | Ends logins and subscriptions that are no longer permitted |
 //! | `will_login.rs`, `enforce/will_check.rs` | Checks a Will when it is due |
 
-#[doc(hidden)]
 pub mod authorizer;
-#[doc(hidden)]
 pub mod built_in;
 pub mod credentials_reload;
 pub mod decoy_key;
-#[doc(hidden)]
 pub mod enforce;
-#[doc(hidden)]
 pub mod explain;
 pub mod jwt_reload;
 mod pool;
-#[doc(hidden)]
 pub mod queue;
 pub(crate) mod refusals;
 pub mod remote;
-#[doc(hidden)]
 pub mod remote_logins;
-#[doc(hidden)]
 pub mod state;
 mod watchers;
 pub(crate) mod will_login;
@@ -197,7 +190,6 @@ impl AuthService {
     }
 
     /// Hashes passwords on at most `threads_max` threads.
-    #[doc(hidden)]
     pub fn with_threads(
         chain: Chain,
         metrics: Arc<Metrics>,
@@ -227,7 +219,6 @@ impl AuthService {
 
     /// Sets whether connected clients follow the reloads of Mosquitto password files.
     #[must_use]
-    #[doc(hidden)]
     pub fn with_password_files(mut self, has_password_files: bool) -> Self {
         self.has_password_files = has_password_files;
         self
@@ -235,7 +226,6 @@ impl AuthService {
 
     /// Sets the Mosquitto policies that Wills are checked against.
     #[must_use]
-    #[doc(hidden)]
     pub fn with_policies(mut self, policies: Vec<MosquittoPolicy>) -> Self {
         self.policies = policies;
         self
@@ -243,13 +233,11 @@ impl AuthService {
 
     /// Sets whether clients can log in with tokens, which may carry their own permissions.
     #[must_use]
-    #[doc(hidden)]
     pub fn with_tokens(mut self, has_tokens: bool) -> Self {
         self.has_tokens = has_tokens;
         self
     }
 
-    #[doc(hidden)]
     pub fn has_tokens(&self) -> bool {
         self.has_tokens
     }
@@ -278,7 +266,6 @@ impl AuthService {
     /// Makes logins wait until the replica of the built-in users is current. Call it after
     /// `with_remotes`.
     #[must_use]
-    #[doc(hidden)]
     pub fn with_access_replica(mut self, replica: Option<Arc<AccessReplica>>) -> Self {
         self.remotes.splice(
             ..0,
@@ -291,12 +278,10 @@ impl AuthService {
     }
 
     /// The source of users and roles: the built-in ones, then those of File RBAC.
-    #[doc(hidden)]
     pub fn rbac(&self) -> Option<&FileRbac> {
         self.rbac.as_ref()
     }
 
-    #[doc(hidden)]
     pub fn built_in(&self) -> Option<&Arc<BuiltInUsers>> {
         self.rbac.as_ref()?.built_in()
     }
@@ -347,7 +332,6 @@ impl AuthService {
 
     /// Runs the password check of a remote authenticator on the threads for hashes. `None` if they
     /// are overloaded.
-    #[doc(hidden)]
     pub async fn verify_password(
         &self,
         check: impl FnOnce() -> bool + Send + 'static,
@@ -405,7 +389,6 @@ impl AuthService {
     }
 
     /// Makes all connections check their permissions, which they do whenever their timer fires.
-    #[doc(hidden)]
     pub fn notify_watchers(&self) {
         self.notify_callers();
         let mailboxes = self.watchers.lock().all();

@@ -45,7 +45,6 @@ type Source = Option<u64>;
 
 /// Identifies a waiting login.
 #[derive(Debug, Clone, Copy)]
-#[non_exhaustive]
 pub struct Ticket {
     source: Source,
     number: u64,
@@ -70,7 +69,6 @@ impl<T> Flow<T> {
 }
 
 /// A bounded queue of logins.
-#[non_exhaustive]
 pub struct LoginQueue<T> {
     flows: HashMap<Source, Flow<T>>,
     /// The sources that have had no turn yet, oldest first.

@@ -12,7 +12,6 @@ pub trait RemoteAuthenticator: Send + Sync {
     fn begin(&self, request: &Request, address: Option<&str>) -> RemoteAnswer;
 
     /// False if it only delays or refuses logins, so that it has none to withdraw.
-    #[doc(hidden)]
     fn accepts_logins(&self) -> bool {
         true
     }

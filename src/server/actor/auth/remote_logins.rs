@@ -182,7 +182,6 @@ impl Default for RemoteLogins {
 
 impl AuthService {
     /// `None` if the node has no authenticator that caches logins.
-    #[doc(hidden)]
     pub fn login_generations(&self) -> Option<&Arc<Generations>> {
         let has_any = self.remotes.iter().any(|remote| remote.accepts_logins());
         has_any.then_some(&self.remote_logins.generations)

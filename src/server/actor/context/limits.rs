@@ -92,7 +92,6 @@ impl ServerContext {
         &self.limits.memory
     }
 
-    #[doc(hidden)]
     pub fn memory_admission(&self) -> &MemoryAdmission {
         &self.limits.memory_admission
     }
@@ -130,7 +129,6 @@ impl ServerContext {
     }
 
     /// Whether this many more stored bytes would exceed `stored-max-bytes`.
-    #[doc(hidden)]
     pub fn exceeds_stored_bytes(&self, bytes: usize) -> bool {
         self.resources()
             .stored_max_bytes
@@ -149,7 +147,6 @@ impl ServerContext {
     }
 
     /// Whether publishers on this node wait for a client, or for one of its shared subscriptions.
-    #[doc(hidden)]
     pub fn is_holding_publishers(&self, client: &str) -> bool {
         let windows = &self.limits.windows;
         let own = self

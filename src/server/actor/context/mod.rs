@@ -54,7 +54,6 @@ use crate::actor::retained::state::unconsumed::UnconsumedRetained;
 use crate::actor::supervisor::state::render::Renderer;
 use crate::actor::supervisor::state::signal_bus::SignalBus;
 use crate::cluster::Cluster;
-use crate::compat::congestion::{Congestion, Transit};
 use crate::config::settings::KeepAliveSettings;
 use crate::mqtt::GroupId;
 use crate::presence::Watchers;
@@ -76,8 +75,6 @@ use prevented::Prevented;
 use resources::Resources;
 use state::{Groups, PendingTakeovers};
 
-#[doc(hidden)]
-pub use crate::compat::moved::context::*;
 
 /// Settings for the actors.
 #[derive(Debug, Clone)]
@@ -108,7 +105,6 @@ pub struct ServerContext {
     pub tap: PacketTap,
     /// Detects flapping clients.
     pub guard: FlappingDetector,
-    #[doc(hidden)]
     pub findings: Arc<Findings>,
     pub signals: SignalBus,
     pub renderer: Arc<dyn Renderer>,
@@ -137,7 +133,6 @@ pub struct ServerContext {
     pub(crate) undeclared_consumers: AtomicUsize,
     pub observers: Observers,
     pub patterns: PatternsSlot,
-    #[doc(hidden)]
     pub bridged_topics: BridgedTopics,
     pub(crate) calls: Calls,
     pub(crate) live: LiveSubscribers,
@@ -157,7 +152,6 @@ pub struct ServerContext {
     /// Set before the listeners open, if clients have rate limits.
     pub rate_limits: OnceLock<RateLimits>,
     /// Set before the listeners open.
-    #[doc(hidden)]
     pub client_rules: OnceLock<ClientRules>,
     pub connections: AtomicU64,
     /// The connections that count towards `max-connections`. It stays 0 without that limit.
@@ -176,10 +170,6 @@ pub struct ServerContext {
     arbiters: OnceLock<Vec<ArbiterHandle>>,
     next_connection: AtomicU64,
     // Only the released API uses the fields below.
-    #[doc(hidden)]
-    pub congestion: Arc<Congestion>,
-    #[doc(hidden)]
-    pub transit: Transit,
     pub(crate) next_member: AtomicUsize,
 }
 
@@ -193,7 +183,6 @@ impl ServerContext {
             rate_limits: OnceLock::new(),
             client_rules: OnceLock::new(),
             incomplete: Arc::new(ReadBudget::new(settings.incomplete_bytes_max)),
-            transit: Transit::new(settings.queue.max_queue_size),
             has_declared: AtomicBool::new(settings.declared.is_empty()),
             undeclared_consumers: AtomicUsize::new(0),
             observers: Observers::default(),
@@ -213,7 +202,6 @@ impl ServerContext {
             findings: Arc::default(),
             renderer,
             groups: Groups::default(),
-            congestion: Arc::default(),
             peer_streams: PeerStreams::default(),
             outbox_handled: Mutex::default(),
             settling: PendingTakeovers::default(),
@@ -263,7 +251,6 @@ impl ServerContext {
 
     /// Sets whether the node serves `$presence`.
     #[must_use]
-    #[doc(hidden)]
     pub fn with_presence(mut self, is_enabled: bool) -> Self {
         self.presence.is_enabled = is_enabled;
         self
@@ -271,7 +258,6 @@ impl ServerContext {
 
     /// Sets whether the node retains Sparkplug's births.
     #[must_use]
-    #[doc(hidden)]
     pub fn with_sparkplug(mut self, is_aware: bool) -> Self {
         self.is_sparkplug_aware = is_aware && self.settings.session.retained_messages;
         if is_aware && !self.is_sparkplug_aware {
@@ -290,7 +276,6 @@ impl ServerContext {
     }
 
     /// Replaces the Keep Alive settings for new connections.
-    #[doc(hidden)]
     pub fn set_keep_alive(&self, keep_alive: &KeepAliveSettings) {
         *self.session.write() = Arc::new(SessionSettings {
             keep_alive_policy: keep_alive.policy,

@@ -30,16 +30,13 @@ pub trait Observer: Send + Sync + 'static {
 
     /// A queue lost messages. Every node sees a removal from a replicated queue, also a replayed
     /// one.
-    #[doc(hidden)]
     fn removed(&self, _removal: &Removal, _seen: Seen) {}
 
     /// A storage limit kept a message from a durable consumer's queue, and its publisher gets no
     /// error.
-    #[doc(hidden)]
     fn not_queued(&self, _consumer: &str, _message: &Message) {}
 
     /// A limit of this node refused a message. Its publisher may never get that answer.
-    #[doc(hidden)]
     fn refused(&self, _message: &Message) {}
 
     /// A shard registered a connection of any node. `at_ms` is the time of the log entry.
@@ -66,9 +63,7 @@ pub trait Observer: Send + Sync + 'static {
 }
 
 /// How a node has learned of a removal.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Seen {
     /// The shard and the index of the log entry. `None` for an in-memory queue.
     pub entry: Option<(ShardId, u64)>,
@@ -103,7 +98,6 @@ impl Observers {
     }
 
     /// Like `add`, but the first such observer also gets the removals so far.
-    #[doc(hidden)]
     pub fn add_recorder(&self, observer: Arc<dyn Observer>) {
         let mut early = self.early.lock();
         early.is_taken = true;

@@ -45,7 +45,6 @@ impl PacketTap {
         self.change(|slots| slots.recorder = observer);
     }
 
-    #[doc(hidden)]
     pub fn set_sampler(&self, observer: Option<Arc<dyn PacketObserver>>) {
         self.change(|slots| slots.sampler = observer);
     }

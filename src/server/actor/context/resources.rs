@@ -17,7 +17,6 @@ const BUDGETED_ARBITERS_MIN: usize = 2;
 
 /// The byte limits of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Resources {
     /// The memory that the node plans with.
     pub memory_budget_bytes: u64,
@@ -89,7 +88,6 @@ impl Resources {
     }
 
     /// The number of arbiters. The other thread pools derive from it.
-    #[doc(hidden)]
     pub fn threads(&self) -> usize {
         self.threads_on(std::thread::available_parallelism().map_or(1, usize::from))
     }
@@ -102,7 +100,6 @@ impl Resources {
 
     /// The most threads that hash passwords. A hash cannot do with less memory, so the budget
     /// limits them even if more threads are configured.
-    #[doc(hidden)]
     pub fn hash_threads(&self) -> usize {
         self.threads().min(self.budgeted_arbiters())
     }
@@ -127,7 +124,6 @@ impl Resources {
     }
 
     /// The bytes of a share, while the whole budget is available.
-    #[doc(hidden)]
     pub fn share(&self, share: Share) -> usize {
         usize::try_from(share.of(self.memory_budget_bytes)).unwrap_or(usize::MAX)
     }

@@ -19,8 +19,6 @@ use crate::replica::ShardId;
 
 use super::ServerContext;
 
-#[doc(hidden)]
-pub use crate::compat::moved::context_state::*;
 
 /// This node's dispatchers, by group.
 #[derive(Default)]

@@ -10,7 +10,6 @@
 
 pub mod cluster_events;
 pub mod drain;
-#[doc(hidden)]
 pub mod flush_times;
 pub mod overload;
 mod peer_messages;

@@ -9,7 +9,6 @@ use super::flush_time::WINDOW_MS;
 /// Nodes send it to each other as JSON.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Delays {
     /// The share of the recent periods in which the node used up its CPU limit. `None` without one.
     pub throttled_percent: Option<u64>,

@@ -20,7 +20,6 @@ const SLOW_MS: f64 = 10.0;
 
 /// The recent flushes of one node. Nodes send it to each other as JSON.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct FlushTime {
     /// The mean. An idle node keeps its last value.
     pub milliseconds: f64,

@@ -132,7 +132,6 @@ impl Meter {
 pub struct Load {
     pub lags: LoopLags,
     pub credits: Credits,
-    #[doc(hidden)]
     pub flushes: FlushReports,
     pub(crate) delays: Reports<Delays>,
     pub(crate) meter: Mutex<Meter>,

@@ -12,9 +12,7 @@
 //! | `flush_time.rs`, `delays.rs` | The delays from each node's disk, CPU limit and network |
 
 pub mod credits;
-#[doc(hidden)]
 pub mod delays;
-#[doc(hidden)]
 pub mod flush_time;
 pub mod load;
 pub mod loop_lag;
@@ -26,5 +24,3 @@ pub(crate) mod send_ahead;
 pub(crate) mod tenant_pending;
 pub mod throttle;
 
-#[doc(hidden)]
-pub use crate::compat::moved::flow::*;

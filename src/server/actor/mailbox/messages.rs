@@ -136,9 +136,7 @@ pub struct LocalTarget {
 pub type LocalTargets = SmallVec<[LocalTarget; 1]>;
 
 /// An entry of a hub's inbox. `HubItem` is released, and cannot get further variants.
-#[doc(hidden)]
 #[derive(Debug)]
-#[non_exhaustive]
 pub enum HubInput {
     Item(HubItem),
     /// Stands for a `HubItem::Publish`.

@@ -20,5 +20,4 @@ pub(crate) mod seq_set;
 pub(crate) mod shared_in_flight;
 pub mod transport;
 
-#[doc(hidden)]
 pub use crate::actor::memory::buffers::byte_budget;

@@ -75,7 +75,6 @@ pub struct PatternClient {
 }
 
 /// A QoS 2 exchange of a persistent session.
-#[doc(hidden)]
 #[derive(Debug, Clone)]
 pub struct Exchange {
     pub client: ByteString,
@@ -92,7 +91,6 @@ pub trait PatternConnection {
 
     /// Like `publish` for a store or queue, and stores the Packet Identifier with the message. The
     /// answer is `ServerBusy` if the outcome is unknown, and `SessionTakenOver` after a takeover.
-    #[doc(hidden)]
     fn store_once(
         &mut self,
         pattern: Pattern,
@@ -210,7 +208,6 @@ impl Outlet {
     }
 
     /// Like `deliver`, for a message that an earlier connection may have sent.
-    #[doc(hidden)]
     pub fn deliver_with_dup(&self, source: PatternSource, message: Message, dup: bool) {
         let message = Arc::new(message);
         let subscription_ids = SubscriptionIds::new();

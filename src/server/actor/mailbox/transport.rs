@@ -34,10 +34,8 @@ pub trait Transport {
     /// Sends the TCP ACK for the bytes received so far. The kernel otherwise waits 40 ms or more
     /// for a response that could carry it, and a peer with Nagle's algorithm sends nothing
     /// meanwhile.
-    #[doc(hidden)]
     fn send_tcp_ack(&self) {}
     /// Keeps the buffers of the transport and of its socket within the node's free memory.
-    #[doc(hidden)]
     fn limit_buffers(&mut self, _buffers: &std::sync::Arc<BufferScale>) {}
     /// Resets the socket if its buffers hold memory that the node must free. The caller must then
     /// end the connection. The first `packet_bytes` that are unread complete one packet.
@@ -49,7 +47,6 @@ pub trait Transport {
         None
     }
     /// The `certificate::digests` of the certificate that the client has presented to the broker.
-    #[doc(hidden)]
     fn certificate_sha256(&self) -> Option<std::sync::Arc<str>> {
         None
     }

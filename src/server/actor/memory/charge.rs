@@ -157,7 +157,6 @@ pub(crate) fn is_uploaded(bytes: usize) -> bool {
 
 impl ServerContext {
     /// Charges a request, or counts its refusal. Keep the charge until its commands are applied.
-    #[doc(hidden)]
     pub fn charge(&self, cost: Cost) -> Result<StoredCharge, Lack> {
         self.try_charge(cost).inspect_err(|lack| {
             if *lack != Lack::Disk {
@@ -167,7 +166,6 @@ impl ServerContext {
     }
 
     /// Like `charge`, but it counts no refusal.
-    #[doc(hidden)]
     pub fn try_charge(&self, cost: Cost) -> Result<StoredCharge, Lack> {
         let memory = self.memory_admission();
         let mut charge = StoredCharge::default();

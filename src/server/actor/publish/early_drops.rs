@@ -267,7 +267,6 @@ fn raise(node: &ServerContext, signals: &mut SmallVec<[Signal; 1]>, has_subscrib
 impl ServerContext {
     /// Waits until no node drops a message for a queue of the shard because it has missed this
     /// node's earlier commands.
-    #[doc(hidden)]
     pub async fn announce_room(&self, shard: ShardId) -> Result<(), SubmitError> {
         if let Some(cluster) = self.cluster().filter(|cluster| cluster.has_peers()) {
             cluster.barrier(shard).await?;

@@ -34,7 +34,6 @@ mod readable;
 mod releases;
 pub(crate) mod routed_sessions;
 mod routing;
-#[doc(hidden)]
 pub mod routing_time;
 pub(crate) mod run;
 pub(crate) mod sparkplug;
@@ -68,8 +67,6 @@ pub(crate) use readable::Readers;
 pub use readable::matches;
 pub(crate) use routing::Routing;
 
-#[doc(hidden)]
-pub use crate::compat::moved::publish::*;
 
 /// Resolves when a message is stored as durably as its QoS requires.
 pub type Stored = Pin<Box<dyn Future<Output = Result<ReasonCode, SubmitError>> + Send>>;

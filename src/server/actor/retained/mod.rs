@@ -35,5 +35,3 @@ pub(crate) use source::is_nothing_retained;
 pub(crate) use store::store;
 pub(crate) use watch::{Watch, Watches};
 
-#[doc(hidden)]
-pub use crate::compat::moved::retained::*;

@@ -41,7 +41,6 @@ impl SharedSubscription {
 
 impl Groups {
     /// Those groups among this node's dispatchers, while the message is queued.
-    #[doc(hidden)]
     pub fn with_returning_message(&self, node: &ServerContext) -> Vec<GroupId> {
         let is_queued = |(group, seq): &(GroupId, u64)| {
             let read = |state: &State| state.missing_in_group(group, [*seq].into_iter());

@@ -43,8 +43,6 @@ use crate::signal::shortage::Shortage;
 use crate::signal::{DropReason, Dropped, Lifecycle, Receiver, Signal};
 use crate::telemetry::{EventLog, Metrics, RateLimited};
 
-#[doc(hidden)]
-pub use crate::compat::SupervisorMail;
 
 /// The log names one receiver whose queue drops messages in each such period.
 const WARNING_PERIOD: Duration = Duration::from_secs(10);
@@ -78,7 +76,6 @@ impl AddonRenderer {
     }
 
     /// Lets DISCONNECTED events name their node.
-    #[doc(hidden)]
     pub fn connect(&self, client: &InternalClient) {
         self.names.get_or_init(|| {
             (

@@ -65,8 +65,6 @@ pub(crate) struct QueueRequest {
 
 /// What only the client actor knows.
 #[derive(Debug)]
-#[non_exhaustive]
-#[doc(hidden)]
 pub struct ClientView {
     pub activity: Activity,
     pub principal: Arc<Principal>,
@@ -101,7 +99,6 @@ pub(crate) struct SendStateRequest {
 }
 
 /// `None` unless the client is connected.
-#[doc(hidden)]
 pub async fn client(node: &ServerContext, connection: u64) -> Option<ClientView> {
     let (reply, view) = oneshot::channel();
     let request = (connection, ClientRequest { reply });

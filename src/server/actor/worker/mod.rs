@@ -21,5 +21,3 @@ mod match_cache;
 pub mod paused_reads;
 pub mod timers;
 
-#[doc(hidden)]
-pub use crate::compat::moved::worker::*;

@@ -56,7 +56,6 @@ pub enum Cause {
 
 /// One period in which a node was out of service.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Failover {
     /// 0 if this is only one node's observation.
     pub id: u64,
@@ -86,7 +85,6 @@ pub struct Failover {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct LeaderChange {
     pub group: String,
     /// The new leader and when it was elected. `None` while the group has none.
@@ -95,7 +93,6 @@ pub struct LeaderChange {
 
 /// The sum of a failover's cut-offs.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Clients {
     pub cut_off: u64,
     pub sessions_ended: u64,

@@ -11,8 +11,6 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 pub use header::{Header, ProxyTls};
 use header::{Step, parse};
 
-#[doc(hidden)]
-pub use crate::compat::Beginning;
 
 /// The start of a connection.
 #[derive(Debug)]

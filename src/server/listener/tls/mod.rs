@@ -4,7 +4,6 @@
 mod certificate;
 mod hello;
 pub mod reload;
-#[doc(hidden)]
 pub mod resumption;
 mod wire;
 
@@ -25,8 +24,6 @@ use crate::actor::mailbox::transport::PeerCertificate;
 use crate::cluster::linger;
 use resumption::NodeTickets;
 
-#[doc(hidden)]
-pub use crate::compat::Current;
 pub use certificate::lacks_intermediate;
 
 thread_local! {

@@ -59,7 +59,6 @@ impl Reloader {
     }
 
     /// The contents of the files that were loaded last.
-    #[doc(hidden)]
     pub fn material(&self) -> &Material {
         &self.material
     }

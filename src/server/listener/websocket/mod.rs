@@ -1,7 +1,6 @@
 //! MQTT over WebSocket (MQTT 5 section 6). tungstenite handles the upgrade, and `transport` the
 //! frames. Packet boundaries need not match frame boundaries.
 
-#[doc(hidden)]
 pub mod forwarded;
 mod frame;
 #[cfg(any(test, feature = "fuzzing"))]

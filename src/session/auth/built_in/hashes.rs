@@ -57,7 +57,6 @@ pub fn of_generated(password: &[u8], salt: &[u8; 16], iterations: NonZeroU32) ->
 ///
 /// Those keys cannot be made cheaper: clients refuse fewer than the 4,096 iterations of RFC 7677.
 /// Nor can they be derived later, because whatever a node stored for that would let a reader log in.
-#[doc(hidden)]
 pub fn of_generated_without_scram(password: &[u8], salt: &[u8; 16]) -> String {
     assert_eq!(password.len(), GENERATED_LEN);
     let hash = digest(&SHA512, &[password, salt.as_slice()].concat());

@@ -23,7 +23,6 @@ use super::certificate::revocation_keys;
 use crate::config::rbac::Role;
 
 /// The reason for refusing or disconnecting a client with a revoked certificate.
-#[doc(hidden)]
 pub const CERTIFICATE_REVOKED: &str = "the client certificate is revoked";
 
 /// Its text is a [`UserRecord`].
@@ -34,7 +33,6 @@ pub const ROLE: &str = "role/";
 pub const REVOKED_CERTIFICATE: &str = "certificate/";
 /// The name is the SHA-256 of a revoked certificate's signed content. The text is the certificate's
 /// fingerprint.
-#[doc(hidden)]
 pub const REVOKED_CONTENT: &str = "certificate-content/";
 
 /// The cache of decoded roles is emptied at this size, so that it does not keep deleted ones.
@@ -48,7 +46,6 @@ pub trait AccessRecords: Send + Sync {
 /// A role, and the text that it was decoded from.
 type DecodedRole = (Arc<str>, Arc<Role>);
 
-#[non_exhaustive]
 pub struct BuiltInUsers {
     /// For new passwords.
     pub iterations: NonZeroU32,
@@ -107,7 +104,6 @@ impl BuiltInUsers {
     }
 
     /// Takes the result of `certificate::digests`.
-    #[doc(hidden)]
     pub fn is_certificate_revoked(&self, digests: &str) -> bool {
         revocation_keys(digests)
             .any(|(kind, name)| self.records.get(&format!("{kind}{name}")).is_some())

@@ -8,7 +8,6 @@ use crate::config::rbac::{Permission, json};
 /// A user. Its text has the fields in this order, separated by U+0000. It is not JSON, because
 /// every node keeps it in memory.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct UserRecord<'a> {
     /// `1` or `0`.
     pub is_enabled: bool,

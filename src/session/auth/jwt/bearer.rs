@@ -13,7 +13,6 @@ const SHOWN_CHARS_MAX: usize = 400;
 
 /// The content of a valid token.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Verified {
     /// A JSON object.
     pub claims: Value,
@@ -23,7 +22,6 @@ pub struct Verified {
 
 /// Why a token is not accepted.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Invalid {
     /// A sentence for the sender.
     pub reason: &'static str,

@@ -7,7 +7,6 @@
 //! The configured keys determine the allowed algorithms, never the token alone. `none` is rejected,
 //! and a public key is never used as an HMAC secret.
 
-#[doc(hidden)]
 pub mod bearer;
 mod claims;
 mod token;
@@ -109,7 +108,6 @@ impl Jwt {
     }
 
     /// Names the claims that a client keeps as attributes. Only the first call has an effect.
-    #[doc(hidden)]
     pub fn set_attribute_claims(&self, names: Vec<String>) {
         self.0.attribute_names.get_or_init(|| names);
     }

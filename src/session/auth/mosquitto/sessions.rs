@@ -5,7 +5,6 @@ use super::{AclGrant, MosquittoPolicy};
 use crate::mount::own_client_id;
 use crate::signal::ConnectionFacts;
 
-#[doc(hidden)]
 impl MosquittoPolicy {
     /// Whether the policy has a password file, and that lacks the user.
     pub fn lacks_user(&self, user_name: &str) -> bool {
@@ -54,7 +53,6 @@ impl SessionAcls {
     }
 
     /// Like [`Self::denies`], for publishing to the topic.
-    #[doc(hidden)]
     pub fn denies_write(&self, facts: &ConnectionFacts, topic: &str) -> bool {
         self.none_allows(facts, |subject, policy| subject.may_write(policy, topic))
     }

@@ -27,7 +27,6 @@ pub(super) struct Scope {
     answer_ttl_ms: Option<u64>,
 }
 
-#[doc(hidden)]
 impl Principal {
     #[must_use]
     pub fn with_attributes(mut self, attributes: Attributes) -> Self {

@@ -16,7 +16,6 @@ use crate::load::{self, Failure, PatternPlan, PatternScene, ReplayPlan, RunResul
 
 // No doc comment: clap would use it as the description of `bench`.
 #[derive(Debug, Clone, PartialEq, Eq, Subcommand)]
-#[non_exhaustive]
 pub enum PatternCommand {
     /// Check that a fleet of devices, backends and dashboards loses nothing while you stop a server
     #[command(after_long_help = help::FLEET)]

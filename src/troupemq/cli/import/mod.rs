@@ -42,7 +42,6 @@ const CONFIG_FILE: &str = "conf/config.xml";
 /// equivalent.
 #[derive(Debug, Clone, Args)]
 #[command(after_long_help = EXAMPLES)]
-#[non_exhaustive]
 pub struct ImportArgs {
     /// The mosquitto.conf to convert
     #[arg(value_name = "FILE")]

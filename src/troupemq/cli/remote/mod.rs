@@ -34,7 +34,6 @@ pub(super) use released::{add_url_options, ban_add, invocation};
 
 // No doc comment: clap would use it as the description of the program.
 #[derive(Debug, Subcommand)]
-#[non_exhaustive]
 pub enum RemoteCommand {
     /// List, diagnose, change or delete the clients of a cluster
     Client(client::ClientArgs),

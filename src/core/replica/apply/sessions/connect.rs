@@ -98,7 +98,6 @@ impl State {
 
     /// Whether the client id has a session whose last connection was that of another user. A
     /// session without a user name has no owner.
-    #[doc(hidden)]
     pub fn has_other_owner(&self, facts: &ConnectionFacts, now_ms: u64) -> bool {
         let session = self.sessions.unexpired(&facts.client_id, now_ms);
         let owner = session
@@ -108,7 +107,6 @@ impl State {
     }
 
     /// The number of this shard's connected clients with a mount point.
-    #[doc(hidden)]
     pub fn connections_at(&self, prefix: &str) -> usize {
         self.sessions.connections_at(prefix)
     }

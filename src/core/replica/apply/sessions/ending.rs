@@ -225,7 +225,6 @@ impl State {
     }
 
     /// Whether `Extension::RestartDeadlines` may be submitted, and would change anything.
-    #[doc(hidden)]
     pub fn has_deadlines_to_restart(&self) -> bool {
         self.rules.has(since::RESTARTED_DEADLINES)
             && !(self.sessions.interrupted.is_empty() && self.waits.until_ms.is_empty())

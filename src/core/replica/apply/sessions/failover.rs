@@ -51,7 +51,6 @@ impl State {
 
     /// Each cut-off with its number and the count of its missing clients. The times are on this
     /// node's wall clock.
-    #[doc(hidden)]
     pub fn cut_offs(&self) -> impl Iterator<Item = (u64, CutOff, usize)> {
         let by_ms = self.local_skew_ms().saturating_neg();
         let all = self.sessions.cut_offs.iter();
@@ -64,7 +63,6 @@ impl State {
     }
 
     /// Up to `max` clients of a cut-off that have not connected since, in the order of their ids.
-    #[doc(hidden)]
     pub fn missing_clients(&self, cut_off: u64, after: &str, max: usize) -> Vec<ByteString> {
         self.sessions.cut_offs.missing_after(cut_off, after, max)
     }

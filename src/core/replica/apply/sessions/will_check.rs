@@ -14,7 +14,6 @@ use crate::replica::sessions::{DueWill, StoredSession, WillRecord};
 use crate::replica::state::State;
 use crate::signal::ConnectionFacts;
 
-#[doc(hidden)]
 impl State {
     /// See `Extension::CheckAllWills`.
     pub fn checks_all_wills(&self) -> bool {

@@ -43,7 +43,6 @@ impl ServerContext {
     }
 
     /// Call it after adding a ban. The leaders would notice that only within a second.
-    #[doc(hidden)]
     pub async fn check_all_wills(&self) -> Result<(), SubmitError> {
         let Some(cluster) = self.cluster() else {
             return Ok(());
@@ -132,7 +131,6 @@ impl ServerContext {
     }
 
     /// Whether a restore that leaves out these built-in users keeps a Will.
-    #[doc(hidden)]
     pub fn allows_restored_will(
         &self,
         facts: &ConnectionFacts,

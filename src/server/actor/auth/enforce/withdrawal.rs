@@ -34,7 +34,6 @@ struct DelayedWill {
 
 impl ServerContext {
     /// Whether another system decides about logins or topics.
-    #[doc(hidden)]
     pub fn can_withdraw(&self) -> bool {
         self.authorizer().is_some()
             || self
@@ -43,7 +42,6 @@ impl ServerContext {
     }
 
     /// Resolves when no selected client of this node can use what it has lost.
-    #[doc(hidden)]
     pub async fn withdraw(&self, selector: &Selector) -> Withdrawal {
         let service = self.auth_service();
         let generations = service.and_then(|it| it.login_generations());
@@ -111,7 +109,6 @@ impl ServerContext {
 
     /// Cancels a deleted user's delayed Wills from a backup or an older release. They have no recorded
     /// login, so their check would take the name for that of another authenticator's user.
-    #[doc(hidden)]
     pub async fn cancel_unrecorded_wills(&self, user: &str) {
         let mut wills = self.delayed_wills(&Selector {
             user_name: Some(user.to_owned()),

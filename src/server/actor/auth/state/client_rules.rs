@@ -7,7 +7,6 @@ const TOPIC_LEVELS_DEFAULT: u64 = 1_000;
 const SUBSCRIPTIONS_DEFAULT: u64 = 100_000;
 
 #[derive(Debug, Clone, Copy, Default)]
-#[non_exhaustive]
 pub struct ClientRules {
     pub ownership: SessionOwnership,
     pub limits: ClientLimits,

@@ -133,7 +133,6 @@ impl FlappingDetector {
 
     /// Adds bans that were detected before a restart, or that a backup has. Returns those that are
     /// new.
-    #[doc(hidden)]
     pub fn restore(&self, bans: impl IntoIterator<Item = (BanTarget, Ban)>) -> usize {
         let Some(detector) = self
             .0

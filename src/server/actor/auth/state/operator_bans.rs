@@ -15,16 +15,12 @@ use crate::actor::mailbox::clock;
 use crate::config::settings::Network;
 use crate::replica::access::{AccessChanges, AccessTable, BANS, SHARD};
 
-#[doc(hidden)]
 pub const CLIENT_KEY: &str = "ban/client/";
-#[doc(hidden)]
 pub const ADDRESS_KEY: &str = "ban/address/";
 /// This record exists once the table has the bans that older releases kept in a file.
-#[doc(hidden)]
 pub const MIGRATED_KEY: &str = "ban/migrated";
 
 /// The end in wall clock ms and the description, from the text of a record.
-#[doc(hidden)]
 pub fn split_record(text: &str) -> Option<(u64, &str)> {
     let (until_ms, description) = text.split_once(' ')?;
     Some((until_ms.parse().ok()?, description))
@@ -87,7 +83,6 @@ pub struct OperatorBans {
 
 impl ServerContext {
     /// Takes the bans of the access table, or `unmigrated` while it does not hold them yet.
-    #[doc(hidden)]
     pub fn load_bans(&self, unmigrated: BanSet) {
         let bans = self.guard.operator_bans();
         bans.has_tenants

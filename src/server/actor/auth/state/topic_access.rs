@@ -157,7 +157,6 @@ impl ServerContext {
     }
 }
 
-#[doc(hidden)]
 impl ServerContext {
     /// Sets the mount points, `<on-denied-publish>` and the settings of shared subscriptions.
     #[must_use]

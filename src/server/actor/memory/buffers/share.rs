@@ -5,7 +5,6 @@
 
 /// A use of the memory budget.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Share {
     /// All in-memory queues together.
     Queues,

@@ -64,7 +64,6 @@ struct Charged {
 impl StoredCharge {
     /// Ends the charge of a stored message. Delays the acknowledgement while space is used faster
     /// than it is sampled, which keeps a fast publisher from being refused while there is space.
-    #[doc(hidden)]
     pub async fn finish(self) {
         let should_slow = self.should_slow;
         drop(self);

@@ -8,7 +8,6 @@ use crate::actor::memory::state::cluster_budget::ClusterBudget;
 use crate::replica::NodeId;
 
 pub use crate::actor::memory::state::cluster_budget::StoredCharge;
-#[doc(hidden)]
 pub use StoredCharge as Charge;
 
 /// The largest default reserve. No margin that follows from the size of a volume is larger.
@@ -41,7 +40,6 @@ pub enum Retention {
 
 /// The free bytes of the data volume at which other files give way to messages. Both limits are
 /// above the point of refusal, so that messages still fit while the files are deleted.
-#[doc(hidden)]
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Headroom {
     /// Old event logs and scheduled backups are deleted.
@@ -100,14 +98,12 @@ impl DiskBudget {
     }
 
     /// Whether this node has no data volume, and so keeps stored payloads in memory.
-    #[doc(hidden)]
     pub fn is_absent(&self) -> bool {
         self.is_absent.load(Ordering::Relaxed)
     }
 
     /// Sets the part of an allowance that is within the disk reserve. Peers are taken to have the
     /// same.
-    #[doc(hidden)]
     pub fn set_reserved_bytes(&self, bytes: u64) {
         self.reserved_bytes.store(bytes, Ordering::Relaxed);
     }
@@ -123,7 +119,6 @@ impl DiskBudget {
 
     /// Recomputes the headroom from a new sample of this node's volume. `lacking_bytes` is what a
     /// snapshot needs in addition to `free_bytes`.
-    #[doc(hidden)]
     pub fn sample_headroom(
         &self,
         total_bytes: u64,
@@ -147,7 +142,6 @@ impl DiskBudget {
 
     /// The limits are 0 without a data volume. Only a sample that is short of space notifies the
     /// receiver.
-    #[doc(hidden)]
     pub fn headroom(&self) -> watch::Receiver<Headroom> {
         self.headroom.subscribe()
     }

@@ -15,7 +15,6 @@ const RESERVE_PARTS: u64 = 8;
 
 /// What memory is needed for. A full cluster refuses the variants in this order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Need {
     /// A persistent session, retained topic, user or channel that does not exist yet. It stops at
     /// the mark.
@@ -43,7 +42,6 @@ pub enum Level {
 /// Nodes send it to each other as JSON, so its names must not change.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct MemoryStatus {
     /// What the process may use.
     pub limit_bytes: u64,

@@ -25,7 +25,6 @@ pub const NEARLY_FULL_PERCENT: usize = 80;
 pub struct Memory {
     /// The limits of in-memory queues while the whole budget is available.
     pub limits: ByteLimits,
-    #[doc(hidden)]
     pub buffers: Arc<BufferScale>,
     /// `limits.node`, fitted to the available memory.
     queued_bytes_max: AtomicUsize,
@@ -68,7 +67,6 @@ impl Memory {
     }
 
     /// The present limits of in-memory queues.
-    #[doc(hidden)]
     pub fn fitted_limits(&self) -> ByteLimits {
         ByteLimits {
             node: self.queued_bytes_max.load(Ordering::Relaxed),
@@ -144,7 +142,6 @@ impl ServerContext {
 
 /// The size of one in-memory queue.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct QueueSummary {
     pub client: ByteString,
     /// Messages that wait or are in flight.

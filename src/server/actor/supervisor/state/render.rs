@@ -22,13 +22,11 @@ pub trait Renderer: Send + Sync + 'static {
     fn count_unheard(&self, topic: &ByteString);
     /// Counts a local signal, and its add-on messages as dead, without building them. Returns false
     /// if it counted nothing, and the signal must be rendered.
-    #[doc(hidden)]
     fn count_without_subscribers(&self, _signal: &Signal) -> bool {
         false
     }
     /// Like `count_without_subscribers`, for signals about one message that have the same reason and
     /// kind of receiver.
-    #[doc(hidden)]
     fn count_all_without_subscribers(&self, _signals: &[Signal]) -> bool {
         false
     }
@@ -44,7 +42,6 @@ pub trait Renderer: Send + Sync + 'static {
     fn count_outbox(&self, event: &OutboxEvent, now_ms: u64);
     /// What the messages of an ended shared subscription gain on `$dropped`. `None` if that add-on
     /// is off.
-    #[doc(hidden)]
     fn annotate_ended(&self, _group: &GroupId, _now_ms: u64) -> Option<Annotation> {
         None
     }
