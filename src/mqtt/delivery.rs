@@ -9,7 +9,7 @@ use smallvec::SmallVec;
 use super::{Message, QoS};
 
 /// Subscription Identifiers of the subscriptions that matched, in no particular order.
-pub type SubscriptionIds = SmallVec<[u32; 2]>;
+pub type SubscriptionIds = SmallVec<u32, 2>;
 
 /// A message as one client is to receive it.
 #[derive(Debug, Clone, PartialEq, Eq)]

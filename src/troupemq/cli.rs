@@ -323,7 +323,7 @@ fn password_hash(arguments: &HashArgs, input: &mut impl Read) -> Result<String, 
         (true, _) => Mechanism::Sha256,
         (_, true) => Mechanism::Sha512,
         _ => {
-            use rand::Rng;
+            use rand::RngExt;
             let salt: String = rand::rng()
                 .sample_iter(rand::distr::Alphanumeric)
                 .take(SALT_LEN)

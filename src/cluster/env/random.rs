@@ -1,6 +1,6 @@
 //! The crate's only source of randomness, so that the simulator can seed it.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::distr::{Distribution, StandardUniform};
 
 /// A hasher for maps whose iteration order is observable. It is random, but fixed in a simulated

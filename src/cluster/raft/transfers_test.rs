@@ -252,7 +252,7 @@ fn receiving_200_mb_takes_the_memory_of_a_few_chunks_and_the_engine_s_buffers() 
 }
 
 fn random_bytes(len: usize) -> Vec<u8> {
-    use rand::RngCore;
+    use rand::Rng;
     let mut bytes = vec![0; len];
     rand::rng().fill_bytes(&mut bytes);
     bytes

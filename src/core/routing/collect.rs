@@ -62,7 +62,7 @@ impl Matches {
 }
 
 /// Filters that match a topic; eight fit without allocation.
-pub(super) type MatchedNodes<'a> = SmallVec<[&'a FilterNode; 8]>;
+pub(super) type MatchedNodes<'a> = SmallVec<&'a FilterNode, 8>;
 
 /// Finds the copies of a message. Filter nodes are never empty, so any node is a match.
 ///
@@ -167,7 +167,7 @@ pub fn merge_copies(copies: &mut Vec<ClientMatch>) {
             last.merge(copy);
             // [MQTT-3.3.4-4]
             last.subscription_ids
-                .extend_from_slice(&copy.subscription_ids);
+                .extend(&copy.subscription_ids);
         }
     }
     copies.truncate(COPIES_MAX);

@@ -50,7 +50,7 @@ impl FilterIndex {
     /// Ascending positions that include every filter that matches the topic `asked`, or covers the
     /// filter `asked`. The caller checks each. `names` are the values of the placeholders, which
     /// must neither add a wildcard nor start a `$` topic.
-    pub fn candidates(&self, asked: &str, names: [&str; 2]) -> SmallVec<[usize; 8]> {
+    pub fn candidates(&self, asked: &str, names: [&str; 2]) -> SmallVec<usize, 8> {
         if self.placeholders_max > 0 && names.iter().any(|name| name.contains('/')) {
             return self.overlapping(asked, names);
         }
@@ -60,10 +60,10 @@ impl FilterIndex {
     }
 
     /// Like [`Self::candidates`], for every filter that shares a topic with the filter `asked`.
-    pub fn overlapping(&self, asked: &str, names: [&str; 2]) -> SmallVec<[usize; 8]> {
+    pub fn overlapping(&self, asked: &str, names: [&str; 2]) -> SmallVec<usize, 8> {
         // Each `/` in a name makes the level of its placeholder one level wider.
         let [first, second] = names.map(|name| name.matches('/').count());
-        let mut widths: SmallVec<[usize; 8]> = SmallVec::new();
+        let mut widths: SmallVec<usize, 8> = SmallVec::new();
         for count in 0..=self.placeholders_max {
             widths.extend((0..=count).map(|firsts| 1 + firsts * first + (count - firsts) * second));
         }
@@ -72,8 +72,8 @@ impl FilterIndex {
         self.positions(&lists)
     }
 
-    fn positions(&self, lists: &[&Vec<usize>]) -> SmallVec<[usize; 8]> {
-        let mut found: SmallVec<[usize; 8]> = lists
+    fn positions(&self, lists: &[&Vec<usize>]) -> SmallVec<usize, 8> {
+        let mut found: SmallVec<usize, 8> = lists
             .iter()
             .copied()
             .flatten()

@@ -100,12 +100,12 @@ impl<T: Default> Trie<T> {
     }
 
     /// Adds to `found` every filter that matches `topic`.
-    pub(super) fn matching<'a>(&'a self, topic: &str, found: &mut SmallVec<[&'a T; 8]>) {
+    pub(super) fn matching<'a>(&'a self, topic: &str, found: &mut SmallVec<&'a T, 8>) {
         let is_reserved = topic.starts_with('$');
         let end = topic.len() + 1;
         // Nodes to visit, each with the offset of the topic's next level. A node has a fixed depth,
         // so it is visited at most once.
-        let mut stack: SmallVec<[(u32, usize); 32]> = SmallVec::new();
+        let mut stack: SmallVec<(u32, usize), 32> = SmallVec::new();
         stack.push((ROOT, 0));
         while let Some((at, from)) = stack.pop() {
             let node = self.node(at);
@@ -141,12 +141,12 @@ impl<T: Default> Trie<T> {
         &'a self,
         asked: &str,
         widths: &[usize],
-        found: &mut SmallVec<[&'a T; 8]>,
+        found: &mut SmallVec<&'a T, 8>,
     ) {
         let (path, is_hash) = levels(asked);
-        let path: SmallVec<[&str; 16]> = path.collect();
+        let path: SmallVec<&str, 16> = path.collect();
         // Nodes to visit, each with the number of the levels of `path` that lead to it.
-        let mut stack: SmallVec<[(u32, usize); 32]> = SmallVec::new();
+        let mut stack: SmallVec<(u32, usize), 32> = SmallVec::new();
         let mut visited = BTreeSet::new();
         stack.push((ROOT, 0));
         while let Some((at, depth)) = stack.pop() {
@@ -296,7 +296,7 @@ impl Trie {
         filter: &str,
         change: impl FnOnce(&mut FilterNode) -> R,
     ) -> Option<R> {
-        let mut path: SmallVec<[(u32, &str); 32]> = SmallVec::new();
+        let mut path: SmallVec<(u32, &str), 32> = SmallVec::new();
         let mut at = ROOT;
         for level in levels(filter).0 {
             path.push((at, level));

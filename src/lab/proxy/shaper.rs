@@ -8,7 +8,7 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::toxic::{Action, Toxic};
 use crate::event::{Direction, Event, Kind, Micros, SECOND, Transport};

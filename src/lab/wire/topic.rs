@@ -8,11 +8,11 @@ use smallvec::SmallVec;
 /// Almost every PUBLISH has a topic, so one of up to 80 bytes is kept without an allocation, and
 /// is decoded only for output.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Topic(SmallVec<[u8; 80]>);
+pub(crate) struct Topic(SmallVec<u8, 80>);
 
 impl Topic {
     pub(super) fn new(bytes: &[u8]) -> Self {
-        Self(SmallVec::from_slice(bytes))
+        Self(SmallVec::from(bytes))
     }
 
     pub(super) fn text(&self) -> Cow<'_, str> {

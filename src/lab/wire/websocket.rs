@@ -8,7 +8,7 @@ use tokio_tungstenite::tungstenite::protocol::frame::coding::{Data, OpCode};
 use super::resync;
 
 /// Unmasked payload. That of an Ethernet frame needs no allocation.
-type Plain = SmallVec<[u8; 1536]>;
+type Plain = SmallVec<u8, 1536>;
 
 /// Wraps `payload` in one binary frame. A client must pass a mask.
 pub(crate) fn binary_frame(payload: &[u8], mask: Option<[u8; 4]>) -> Vec<u8> {

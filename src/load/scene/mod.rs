@@ -21,7 +21,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
-use rand::Rng;
+use rand::RngExt;
 use serde_json::json;
 
 use super::report::{Outcome, ToolUse};

@@ -30,6 +30,6 @@ pub struct PublishProperties {
     pub correlation_data: Option<Bytes>,
     pub user_properties: UserProperties,
     /// Only from server to client.
-    pub subscription_identifiers: SmallVec<[u32; 2]>,
+    pub subscription_identifiers: SmallVec<u32, 2>,
     pub content_type: Option<ByteString>,
 }

@@ -32,7 +32,7 @@ pub struct Count {
 }
 
 /// All increments of one signal, which take no allocation.
-pub(crate) type Counts = SmallVec<[Count; 4]>;
+pub(crate) type Counts = SmallVec<Count, 4>;
 
 impl Count {
     pub(crate) fn one(counter: AddonCounter) -> Self {

@@ -19,7 +19,7 @@ pub(crate) const KEYSPACE: &str = "log";
 
 /// An entry's key is `group u16 BE | index u64 BE`. Votes and purge marks use
 /// `0xFFFF | kind u8 | group u16 BE`. Group ids are below 0xFFFF.
-pub(crate) type Key = SmallVec<[u8; 10]>;
+pub(crate) type Key = SmallVec<u8, 10>;
 
 pub(crate) fn entry_key(group: u16, index: u64) -> Key {
     group

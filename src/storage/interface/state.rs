@@ -21,7 +21,7 @@ pub struct NewRecord {
     pub copy: Option<LogCopy>,
     /// What `StateStore::load_summaries` may give in place of the value. It is empty if there is
     /// none.
-    pub summary: SmallVec<[u8; 16]>,
+    pub summary: SmallVec<u8, 16>,
 }
 
 /// Bytes of a value that an entry of the group's log probably has too. The store compares them.
@@ -43,7 +43,7 @@ pub struct ReceivedMessage {
     /// The bytes at the start of the value that must not move to the log.
     pub head_bytes: usize,
     /// See `NewRecord::summary`.
-    pub summary: SmallVec<[u8; 16]>,
+    pub summary: SmallVec<u8, 16>,
 }
 
 /// Point and range reads of a state.

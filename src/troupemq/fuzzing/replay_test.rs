@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::{panic, thread};
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 /// The mutated inputs of each target.
 const MUTATIONS: usize = 100;

@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::cluster::Protocol;
 use crate::mqtt::QoS;

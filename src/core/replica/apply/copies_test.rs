@@ -86,7 +86,7 @@ fn page(device: usize, messages: impl IntoIterator<Item = Arc<Message>>) -> Box<
     let entry = |message| RetainedEntry {
         message,
         qos: QoS::AtLeastOnce,
-        subscription_ids: SubscriptionIds::from_slice(&[7]),
+        subscription_ids: SubscriptionIds::from([7]),
     };
     Box::new(RetainedPage {
         client: name(device).into(),

@@ -85,14 +85,14 @@ impl Edit<'_> {
 }
 
 /// `SUMMARY`, and a record of the message's header and size.
-fn summary_of(message: &StoredMessage) -> SmallVec<[u8; 16]> {
+fn summary_of(message: &StoredMessage) -> SmallVec<u8, 16> {
     std::iter::once(SUMMARY)
         .chain(encode(&(&message.header, message.content.indexed_bytes())))
         .collect()
 }
 
 /// The summary of a message's record. `None` if that is malformed.
-pub(crate) fn summary_of_record(key: &[u8], value: &[u8]) -> Option<SmallVec<[u8; 16]>> {
+pub(crate) fn summary_of_record(key: &[u8], value: &[u8]) -> Option<SmallVec<u8, 16>> {
     decode(key, value).ok().map(|message| summary_of(&message))
 }
 

@@ -34,7 +34,7 @@ impl Target {
             client: ByteString::new(),
             qos: QoS::AtMostOnce,
             retain: false,
-            subscription_ids: SubscriptionIds::from_slice(&[shortage as u32]),
+            subscription_ids: SubscriptionIds::from([shortage as u32]),
             retained_origin: false,
         }
     }
@@ -70,7 +70,7 @@ impl RoutingOptions {
             client: ByteString::new(),
             qos: QoS::AtMostOnce,
             retain: self.is_burst,
-            subscription_ids: SubscriptionIds::from_buf(halves),
+            subscription_ids: SubscriptionIds::from(halves),
             retained_origin: false,
         });
     }

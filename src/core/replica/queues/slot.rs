@@ -171,8 +171,8 @@ impl Slot {
 
     /// What a start needs to know of an entry whose message stays on disk, in a stored format:
     /// `SUMMARY | QoS and flags u8 | size u32 BE`, then the expiry as u64 BE if there is one.
-    pub(crate) fn summary(&self) -> SmallVec<[u8; 16]> {
-        let mut summary = SmallVec::from_slice(&[
+    pub(crate) fn summary(&self) -> SmallVec<u8, 16> {
+        let mut summary = SmallVec::from([
             SUMMARY,
             self.packed.to_le_bytes()[0] & ((1 << FACT_BITS) - 1),
         ]);

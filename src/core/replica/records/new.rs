@@ -16,7 +16,7 @@ pub struct NewRecord {
     pub value: Vec<u8>,
     pub payload: Option<PayloadSpan>,
     /// What `State::load` takes in place of the value, for a state with a disk. It may be empty.
-    pub summary: SmallVec<[u8; 16]>,
+    pub summary: SmallVec<u8, 16>,
 }
 
 /// Where a value has its payload.

@@ -13,7 +13,7 @@ pub struct MessageLayout {
     /// The bytes at the start of the value that stay in the state's own records.
     pub head_bytes: usize,
     /// See `NewRecord::summary`.
-    pub summary: SmallVec<[u8; 16]>,
+    pub summary: SmallVec<u8, 16>,
 }
 
 impl MessageLayout {

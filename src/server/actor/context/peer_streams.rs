@@ -14,7 +14,7 @@ use crate::replica::{Incarnation, NodeId};
 use crate::routing::ClientRoute;
 
 /// Clients, each with the QoS of its delivery.
-pub(crate) type Receivers = SmallVec<[(Arc<ClientRoute>, QoS); 1]>;
+pub(crate) type Receivers = SmallVec<(Arc<ClientRoute>, QoS), 1>;
 
 /// A message that a peer has not acknowledged.
 pub(crate) struct Forwarded {

@@ -27,7 +27,7 @@ pub(crate) struct ReadAhead {
     /// Bytes charged to the budget.
     counted: usize,
     /// The incomplete fixed header at the end of the input, or the rest of the last packet's body.
-    header: SmallVec<[u8; 5]>,
+    header: SmallVec<u8, 5>,
     body_bytes: usize,
     /// Pings that were found, and that the session machine has not reached.
     pub(crate) pings: usize,

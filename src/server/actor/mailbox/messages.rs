@@ -133,7 +133,7 @@ pub struct LocalTarget {
 }
 
 /// A message's receivers on one arbiter. Most messages have one.
-pub type LocalTargets = SmallVec<[LocalTarget; 1]>;
+pub type LocalTargets = SmallVec<LocalTarget, 1>;
 
 /// An entry of a hub's inbox. `HubItem` is released, and cannot get further variants.
 #[derive(Debug)]

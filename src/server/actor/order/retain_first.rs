@@ -324,14 +324,14 @@ fn submit(cluster: &Cluster, message: &Arc<Message>, sender: &Sender) -> Applied
 
 /// The outboxes that have an earlier retained message of a topic, with its position. That is `None`
 /// if the local replica of the outbox is behind.
-struct Unconsumed(SmallVec<[(ShardId, Option<Position>); 1]>);
+struct Unconsumed(SmallVec<(ShardId, Option<Position>), 1>);
 
 impl Unconsumed {
     fn before(cluster: &Cluster, message: &Message, via_outbox: bool) -> Self {
         let shard_of = |name: &str| ShardId::of(name, cluster.shards());
         let own = shard_of(message.publisher().map_or("", |publisher| publisher));
         let sources = || (0..cluster.shards()).map(ShardId);
-        let taken = |state: &State| -> SmallVec<[Position; 8]> {
+        let taken = |state: &State| -> SmallVec<Position, 8> {
             sources().map(|source| state.taken(source)).collect()
         };
         // The publisher's own queue may have had a message that the local outbox lacks.

@@ -95,7 +95,7 @@ pub(super) fn check(
     let groups = (matches.clients.len()..)
         .zip(&matches.groups)
         .filter(|(_, found)| found.qos != QoS::AtMostOnce);
-    let groups: SmallVec<[_; 2]> = groups
+    let groups: SmallVec<_, 2> = groups
         .map(|(index, found)| (index, windows.group(&found.group)))
         .collect();
     let receivers = clients.chain(

@@ -33,7 +33,7 @@ const SIGNALS_MAX: usize = 256;
 #[derive(Default)]
 pub(crate) struct EarlyDrops {
     /// Ascending indexes among the message's clients and then its groups.
-    receivers: SmallVec<[usize; 2]>,
+    receivers: SmallVec<usize, 2>,
     /// Those of them that are abandoned, and have no memory for the message.
     without_memory: Box<[usize]>,
     /// Their shards report those drops, instead of this node.
@@ -221,7 +221,7 @@ impl EarlyDrops {
         receivers: impl Iterator<Item = (Receiver, QoS)>,
     ) -> u64 {
         let has_subscribers = has_report_subscribers(node, message);
-        let mut signals = SmallVec::<[Signal; 1]>::new();
+        let mut signals = SmallVec::<Signal, 1>::new();
         let mut last_kind = None;
         let mut count = 0;
         for (receiver, qos) in receivers {
@@ -248,7 +248,7 @@ impl EarlyDrops {
 }
 
 /// Reports and removes the drops of one message for one kind of receiver.
-fn raise(node: &ServerContext, signals: &mut SmallVec<[Signal; 1]>, has_subscribers: bool) {
+fn raise(node: &ServerContext, signals: &mut SmallVec<Signal, 1>, has_subscribers: bool) {
     // A flood of reports that nobody reads must not fill the bus, which pauses all clients.
     if has_subscribers || !node.renderer.count_all_without_subscribers(signals) {
         for signal in signals.drain(..) {

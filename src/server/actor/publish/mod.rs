@@ -437,16 +437,16 @@ fn local_target(message: &Message, found: &ClientMatch, connection: u64) -> Loca
         connection,
         qos: message.qos.min(found.qos),
         retain: message.retain && found.retain_as_published,
-        subscription_ids: SubscriptionIds::from_slice(&found.subscription_ids),
+        subscription_ids: found.subscription_ids.clone(),
     }
 }
 
 /// The destinations of one message.
 #[derive(Default)]
 struct Plan {
-    local: SmallVec<[(usize, LocalTargets); 4]>,
-    nodes: SmallVec<[NodeId; 4]>,
-    shards: SmallVec<[(ShardId, Vec<Target>); 4]>,
+    local: SmallVec<(usize, LocalTargets), 4>,
+    nodes: SmallVec<NodeId, 4>,
+    shards: SmallVec<(ShardId, Vec<Target>), 4>,
 }
 
 impl Plan {

@@ -169,7 +169,7 @@ impl<'a> Routing<'a> {
         } = self;
         let message = &Arc::clone(&self.message);
         let code = code_of(matches);
-        let mut stored: SmallVec<[Submitted; 1]> = SmallVec::new();
+        let mut stored: SmallVec<Submitted, 1> = SmallVec::new();
         stored.extend(
             self.retained
                 .take()

@@ -42,7 +42,7 @@ pub(crate) struct Joining {
 pub(crate) struct Run<T> {
     /// `None` once the run is submitted.
     sequence: Option<Arc<PublishSequence>>,
-    shards: SmallVec<[(ShardId, Progress); 1]>,
+    shards: SmallVec<(ShardId, Progress), 1>,
     messages: VecDeque<Member<T>>,
     /// The sum of the messages' shares.
     taken: u32,

@@ -32,7 +32,7 @@ pub(crate) struct Watches(RefCell<AHashMap<u64, Seen>>);
 struct Seen {
     watches: usize,
     /// The filters that may get retained messages, in the order of their watches.
-    filters: SmallVec<[ByteString; 2]>,
+    filters: SmallVec<ByteString, 2>,
     /// Oldest first.
     messages: std::collections::VecDeque<Arc<Message>>,
     bytes: usize,

@@ -293,7 +293,7 @@ fn poll_end_segment(
     slices: &[IoSlice<'_>],
     mut max_bytes: usize,
 ) -> Poll<io::Result<usize>> {
-    let mut first = SmallVec::<[IoSlice<'_>; 8]>::new();
+    let mut first = SmallVec::<IoSlice<'_>, 8>::new();
     for slice in slices {
         let part = slice.get(..max_bytes).unwrap_or(slice);
         first.push(IoSlice::new(part));

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::consumer::{ConsumerSpec, Failure, Item, Sink, Verdict, Written};
 use crate::internal_client::InternalClient;

@@ -7,7 +7,7 @@ mod cluster;
 mod commits;
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::mqtt::QoS::{AtLeastOnce, ExactlyOnce};
 use crate::sim::clients::device::{Device, Session};

@@ -1,6 +1,6 @@
 //! Damage to stored messages, and the restarts with which a node has a damaged replica refilled.
 
-use rand::Rng;
+use rand::RngExt;
 
 use crate::sim::machine::node::{SimNode, VOTERS_MAX};
 use crate::sim::machine::segments::Extent;

@@ -1,7 +1,7 @@
 //! Faults that leave a node running while its replicas fall behind: a stalled disk, a link with
 //! little bandwidth, and a firewall that answers with resets.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::IndexedRandom;
 
 use crate::replica::ShardId;

@@ -2,7 +2,7 @@
 //! faults.
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::sim::machine::memory::Pressure;
 use crate::sim::plan::{Feature, one_of};

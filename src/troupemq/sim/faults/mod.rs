@@ -6,7 +6,7 @@ mod kind;
 mod low_memory;
 mod low_space;
 
-use rand::Rng;
+use rand::RngExt;
 
 use crate::replica::ShardId;
 

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use rand::Rng;
+use rand::RngExt;
 use troupemq_core::fault_injection::{self, InjectedFault};
 
 use crate::mqtt::QoS::AtLeastOnce;

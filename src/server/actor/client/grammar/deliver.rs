@@ -84,7 +84,7 @@ impl Client {
             .subscriptions
             .matching_copy(&message.topic, &delivery.subscription_ids)
             .filter(|one| !(is_own && one.options.no_local));
-        let mut copies: SmallVec<[Delivery; 2]> = matching
+        let mut copies: SmallVec<Delivery, 2> = matching
             .map(|one| {
                 copy(
                     &message,
@@ -230,7 +230,7 @@ impl Client {
             return;
         };
         let copy = |one| copy(message, one, message.qos, PatternSource::untracked().into());
-        let copies: SmallVec<[Delivery; 2]> = state
+        let copies: SmallVec<Delivery, 2> = state
             .subscriptions
             .matching(&message.topic)
             .map(copy)

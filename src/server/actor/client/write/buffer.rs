@@ -115,7 +115,7 @@ impl WriteBuffer {
     }
 
     /// The first slices, in order. They end where bytes are on disk only.
-    pub(super) fn slices(&self) -> SmallVec<[IoSlice<'_>; SLICES_MAX]> {
+    pub(super) fn slices(&self) -> SmallVec<IoSlice<'_>, SLICES_MAX> {
         let mut slices = SmallVec::new();
         for piece in self.pieces.iter().flat_map(|pieces| &pieces.list) {
             slices.push(IoSlice::new(&piece.bytes));

@@ -78,7 +78,7 @@ pub(crate) struct Stored {
 pub(crate) struct Entry {
     pub(crate) sent: Value,
     /// The hash of the last value for each Subscription Identifier, as far as it is known.
-    copies: SmallVec<[(u32, u64); 1]>,
+    copies: SmallVec<(u32, u64), 1>,
     /// The value of the last change since the entry was made.
     pub(crate) changed: Option<Value>,
     /// The stored value that differed from `sent`.
