@@ -28,4 +28,3 @@ pub mod routing;
 pub mod signal;
 pub mod tenant;
 pub mod token_bucket;
-

@@ -58,4 +58,3 @@ pub use limits::alias_memory::AliasMemory;
 pub use machine::{Machine, Now};
 pub use outbound::refused::{KeptMemory, KeptMessage};
 pub use settings::{KeepAlivePolicy, RefuseConnections, ServerReference, SessionSettings};
-

@@ -59,4 +59,3 @@ pub use packet_type::{IncomingPacket, OutgoingPacket};
 pub use rate_limited::RateLimited;
 pub use system::memory_limit_bytes;
 pub use system::{MemoryUse, memory_use};
-

@@ -13,8 +13,8 @@ use troupemq_cluster::clock::wall_ms;
 use troupemq_cluster::{PublishSequence, SubmitError};
 use troupemq_core::replica::backup::shift_header;
 use troupemq_core::replica::channel::{
-    BackupChannel, BackupMessage, ChannelCommand, ChannelKey, ChannelOutcome, Pattern, Refusal,
-    Retention,
+    BackupChannel, BackupMessage, ChannelCommand, ChannelKey, ChannelOutcome, ChannelRefusal,
+    Pattern, Retention,
 };
 use troupemq_core::replica::footprint::CHANNEL_BYTES;
 use troupemq_core::replica::{Outcome, ShardId};
@@ -159,12 +159,12 @@ impl ChannelImport {
         for (outcome, (kind, key, verdict)) in outcomes.into_iter().zip(items) {
             let verdict = match outcome? {
                 Outcome::Channel(ChannelOutcome::Done) => verdict,
-                Outcome::Channel(ChannelOutcome::Refused(Refusal::Stale))
+                Outcome::Channel(ChannelOutcome::Refused(ChannelRefusal::Stale))
                     if verdict == Verdict::Skipped =>
                 {
                     verdict
                 }
-                Outcome::Channel(ChannelOutcome::Refused(Refusal::NotFound)) => {
+                Outcome::Channel(ChannelOutcome::Refused(ChannelRefusal::NotFound)) => {
                     Verdict::LeftOut(LeftOutReason::ChannelDeleted)
                 }
                 _ => return Err(SubmitError::Unknown.into()),

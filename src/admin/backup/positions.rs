@@ -12,7 +12,7 @@ use bytestring::ByteString;
 use troupemq_cluster::SubmitError;
 use troupemq_core::replica::backup::Item;
 use troupemq_core::replica::channel::{
-    BackupPosition, ChannelId, ChannelKey, ChannelOutcome, Content, Pattern, Reader, Refusal,
+    BackupPosition, ChannelId, ChannelKey, ChannelOutcome, ChannelRefusal, Content, Pattern, Reader,
 };
 use troupemq_core::replica::{Outcome, State, footprint};
 
@@ -155,10 +155,10 @@ pub(super) async fn restore(
     }
     let _charge = job.charge(footprint::CHANNEL_GROUP_BYTES, 0).await?;
     let reason = match job.submit(shard, &command.into(), false).await? {
-        Outcome::Channel(ChannelOutcome::Refused(Refusal::NotFound)) => {
+        Outcome::Channel(ChannelOutcome::Refused(ChannelRefusal::NotFound)) => {
             LeftOutReason::ChannelDeleted
         }
-        Outcome::Channel(ChannelOutcome::Refused(Refusal::TooManyMembers)) => {
+        Outcome::Channel(ChannelOutcome::Refused(ChannelRefusal::TooManyMembers)) => {
             LeftOutReason::TooManyGroups
         }
         Outcome::Channel(ChannelOutcome::Refused(_)) => return Err(SubmitError::Unknown.into()),

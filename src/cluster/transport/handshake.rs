@@ -74,7 +74,7 @@ enum Challenge {
         who: Introduction,
         nonce: [u8; 32],
     },
-    Refused(Refusal),
+    Refused(LinkRefusal),
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -85,12 +85,12 @@ struct Proof {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 enum Verdict {
     Welcome { mac: [u8; 32] },
-    Refused(Refusal),
+    Refused(LinkRefusal),
 }
 
 /// Why a connection is refused. Both nodes log it.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize, thiserror::Error)]
-pub enum Refusal {
+pub enum LinkRefusal {
     #[error(
         "protocol versions {theirs_min}..={theirs_max} and {ours_min}..={ours_max} do not overlap: one node is too old for \
          this cluster; upgrade release by release, or stop all nodes and start them with the new program"
@@ -157,9 +157,9 @@ pub enum HandshakeError {
     #[error("TLS handshake failed: {0}")]
     Tls(rustls::Error),
     #[error("refused by the peer: {0}")]
-    RefusedByPeer(Refusal),
+    RefusedByPeer(LinkRefusal),
     #[error("refused: {0}")]
-    Refused(Refusal),
+    Refused(LinkRefusal),
 }
 
 /// Runs the dialer's side. Returns the peer's identity.
@@ -192,9 +192,9 @@ pub async fn dial<S: AsyncRead + AsyncWrite + Unpin>(
     }
     let binding = channel
         .binding(version)
-        .ok_or(HandshakeError::Refused(Refusal::Downgrade))?;
+        .ok_or(HandshakeError::Refused(LinkRefusal::Downgrade))?;
     if hello.who.shards == SHARDS_UNKNOWN {
-        return Err(HandshakeError::RefusedByPeer(Refusal::Shards {
+        return Err(HandshakeError::RefusedByPeer(LinkRefusal::Shards {
             dialer: SHARDS_UNKNOWN,
             acceptor: who.shards,
         }));
@@ -215,7 +215,7 @@ pub async fn dial<S: AsyncRead + AsyncWrite + Unpin>(
                 ..who
             })
         }
-        Verdict::Welcome { .. } => Err(HandshakeError::Refused(Refusal::Secret)),
+        Verdict::Welcome { .. } => Err(HandshakeError::Refused(LinkRefusal::Secret)),
         Verdict::Refused(refusal) => Err(HandshakeError::RefusedByPeer(refusal)),
     }
 }
@@ -228,7 +228,7 @@ pub async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
     us: Introduction,
     secret: &str,
     versions: Versions,
-    admit: impl FnOnce(&Introduction) -> Result<(), Refusal>,
+    admit: impl FnOnce(&Introduction) -> Result<(), LinkRefusal>,
 ) -> Result<(Introduction, Class), HandshakeError> {
     let hello: Hello = read_handshake_frame(stream).await?;
     let Some(version) = versions.common(&hello) else {
@@ -237,8 +237,8 @@ pub async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
         return Err(HandshakeError::Refused(refusal));
     };
     let Some(binding) = channel.binding(version) else {
-        refuse(stream, Refusal::Downgrade).await?;
-        return Err(HandshakeError::Refused(Refusal::Downgrade));
+        refuse(stream, LinkRefusal::Downgrade).await?;
+        return Err(HandshakeError::Refused(LinkRefusal::Downgrade));
     };
     let nonce: [u8; 32] = random::random();
     let transcript = transcript(&hello, version, &us, &nonce, binding)?;
@@ -255,7 +255,7 @@ pub async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
     let verdict = if verify(secret, "dialer", &transcript, &proof.mac) {
         admit(&hello.who)
     } else {
-        Err(Refusal::Secret)
+        Err(LinkRefusal::Secret)
     };
     match verdict {
         Ok(()) => {
@@ -284,7 +284,7 @@ pub async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
 }
 
 /// Refuses a dialer in place of the challenge.
-pub async fn refuse<S: AsyncWrite + Unpin>(stream: &mut S, refusal: Refusal) -> io::Result<()> {
+pub async fn refuse<S: AsyncWrite + Unpin>(stream: &mut S, refusal: LinkRefusal) -> io::Result<()> {
     write_frame(stream, &Challenge::Refused(refusal)).await
 }
 
@@ -308,8 +308,8 @@ impl Versions {
         (version >= hello.version_min && self.accepts(version)).then_some(version)
     }
 
-    fn refusal(self, theirs_min: u16, theirs_max: u16) -> Refusal {
-        Refusal::Version {
+    fn refusal(self, theirs_min: u16, theirs_max: u16) -> LinkRefusal {
+        LinkRefusal::Version {
             theirs_min,
             theirs_max,
             ours_min: self.min.max(VERSION_MIN),
@@ -379,7 +379,7 @@ mod tests {
     async fn exchange(
         dialer_secret: &str,
         acceptor_secret: &str,
-        admit: Result<(), Refusal>,
+        admit: Result<(), LinkRefusal>,
     ) -> (
         Result<Introduction, HandshakeError>,
         Result<(Introduction, Class), HandshakeError>,
@@ -415,13 +415,16 @@ mod tests {
     #[tokio::test]
     async fn another_secret_is_refused_with_the_reason_on_both_sides() {
         let (dialer, acceptor) = exchange("s", "t", Ok(())).await;
-        assert_matches!(dialer, Err(HandshakeError::RefusedByPeer(Refusal::Secret)));
-        assert_matches!(acceptor, Err(HandshakeError::Refused(Refusal::Secret)));
+        assert_matches!(
+            dialer,
+            Err(HandshakeError::RefusedByPeer(LinkRefusal::Secret))
+        );
+        assert_matches!(acceptor, Err(HandshakeError::Refused(LinkRefusal::Secret)));
     }
 
     #[tokio::test]
     async fn a_refusal_of_the_acceptor_reaches_the_dialer() {
-        let clash = Refusal::NameClash { name: "a".into() };
+        let clash = LinkRefusal::NameClash { name: "a".into() };
         let (dialer, _) = exchange("s", "s", Err(clash.clone())).await;
         assert_matches!(dialer, Err(HandshakeError::RefusedByPeer(reason)) if reason == clash);
     }
@@ -446,7 +449,7 @@ mod tests {
             dial(&mut a, &TLS, who("a"), Class::Consensus, "s", ALL),
             impostor
         );
-        assert_matches!(dialer, Err(HandshakeError::Refused(Refusal::Secret)));
+        assert_matches!(dialer, Err(HandshakeError::Refused(LinkRefusal::Secret)));
     }
 
     fn session(binding: u8, has_certificates: bool) -> Channel {
@@ -459,7 +462,7 @@ mod tests {
     #[tokio::test]
     async fn a_link_needs_one_tls_session_unless_a_node_is_of_the_previous_release() {
         const BOUND: u16 = crate::protocol::version::ENCRYPTED_LINKS;
-        let (secret, downgrade) = (Some(Refusal::Secret), Some(Refusal::Downgrade));
+        let (secret, downgrade) = (Some(LinkRefusal::Secret), Some(LinkRefusal::Downgrade));
         for (version, dialer, acceptor, expected) in [
             (BOUND, session(1, false), session(1, false), &None),
             (BOUND, session(1, false), session(2, false), &secret),
@@ -509,7 +512,7 @@ mod tests {
             transcript(&hello, 12, &who("b"), &[2; 32], &[3; 32]).unwrap(),
             [&previous[..], &[3; 32]].concat()
         );
-        assert_eq!(encode(&Refusal::Downgrade).unwrap(), [1, 9]);
+        assert_eq!(encode(&LinkRefusal::Downgrade).unwrap(), [1, 9]);
     }
 
     #[test]
@@ -593,7 +596,7 @@ mod tests {
             if common.is_none() {
                 assert_matches!(
                     dialed,
-                    Err(HandshakeError::RefusedByPeer(Refusal::Version {
+                    Err(HandshakeError::RefusedByPeer(LinkRefusal::Version {
                         ours_min: NEW,
                         theirs_max: OLD,
                         ..
@@ -601,7 +604,7 @@ mod tests {
                 );
                 assert_matches!(
                     accepted,
-                    Err(HandshakeError::Refused(Refusal::Version { .. }))
+                    Err(HandshakeError::Refused(LinkRefusal::Version { .. }))
                 );
             }
         }

@@ -50,7 +50,7 @@ use crate::telemetry::{PeerLinkSample, RateLimited};
 
 use channel::Channel;
 use frame::{Class, Outbound};
-use handshake::{HandshakeError, Introduction, Refusal, Versions};
+use handshake::{HandshakeError, Introduction, LinkRefusal, Versions};
 use pauses::Pauses;
 use peer::Peer;
 use refusal::LastRefusal;
@@ -312,7 +312,7 @@ impl Transport {
     pub async fn meet_behind(self: &Arc<Self>, balancer: &str) {
         match link::connect(self, balancer, Class::Messages).await {
             Ok((_, who)) => self.ensure_peer(&who.name, &who.address),
-            Err(HandshakeError::RefusedByPeer(Refusal::Itself)) => {}
+            Err(HandshakeError::RefusedByPeer(LinkRefusal::Itself)) => {}
             Err(error) => {
                 self.learn_shards(balancer, &error).await;
                 self.log_refusal(balancer, None, &error);
@@ -596,13 +596,13 @@ impl Transport {
     /// Whether to redial without TLS after this failed attempt. Anyone on the network can forge the
     /// refusal, so the node handshake then checks that the peer really is of the previous release.
     fn falls_back_to_plain(&self, met: &Result<(Stream, Introduction), HandshakeError>) -> bool {
-        matches!(met, Err(HandshakeError::RefusedByPeer(Refusal::Tls)))
+        matches!(met, Err(HandshakeError::RefusedByPeer(LinkRefusal::Tls)))
             && self.versions().min < ENCRYPTED_LINKS
             && self.tls().is_none_or(Tls::is_optional)
     }
 
     /// Checks that the peer's certificate, if it needs one, is for its name.
-    fn check_name(&self, channel: &Channel, peer: &str) -> Result<(), Refusal> {
+    fn check_name(&self, channel: &Channel, peer: &str) -> Result<(), LinkRefusal> {
         match (&self.tls, channel.peer_names()) {
             (Some(tls), Some(shown)) => tls.check_name(shown, peer),
             _ => Ok(()),
@@ -652,7 +652,7 @@ impl Transport {
     /// Logs why a connection with a peer failed. Warnings are rate-limited.
     fn log_refusal(&self, peer: &str, address: Option<SocketAddr>, reason: &HandshakeError) {
         // This refusal follows authentication, so it cannot be forged without the secret.
-        if let HandshakeError::Refused(Refusal::ClusterId { dialer, .. }) = reason {
+        if let HandshakeError::Refused(LinkRefusal::ClusterId { dialer, .. }) = reason {
             let _ = self.foreign_cluster.set(dialer.clone());
         }
         if matches!(reason, HandshakeError::Io(_)) {

@@ -4,7 +4,7 @@
 
 use parking_lot::Mutex;
 
-use super::handshake::{HandshakeError, Introduction, Refusal};
+use super::handshake::{HandshakeError, Introduction, LinkRefusal};
 
 /// Longer than the pause between two attempts at one address.
 const MAX_AGE_MS: u64 = 5_000;
@@ -60,8 +60,8 @@ impl LastRefusal {
     /// Records the result of an attempt. `None` is a success.
     pub fn record(&self, address: &str, error: Option<&HandshakeError>, now_ms: u64) {
         if let Some(
-            HandshakeError::Refused(Refusal::Version { .. })
-            | HandshakeError::RefusedByPeer(Refusal::Version { .. }),
+            HandshakeError::Refused(LinkRefusal::Version { .. })
+            | HandshakeError::RefusedByPeer(LinkRefusal::Version { .. }),
         ) = error
         {
             *self.incompatible_ms.lock() = Some(now_ms);
@@ -69,7 +69,7 @@ impl LastRefusal {
         let mut last = self.last.lock();
         match error {
             None => _ = last.take_if(|last| last.address == address),
-            Some(HandshakeError::Io(_) | HandshakeError::RefusedByPeer(Refusal::Itself)) => {}
+            Some(HandshakeError::Io(_) | HandshakeError::RefusedByPeer(LinkRefusal::Itself)) => {}
             Some(error) => {
                 let is_by_peer = matches!(
                     error,
@@ -176,11 +176,11 @@ mod tests {
         let last = LastRefusal::default();
         last.record(
             "a",
-            Some(&HandshakeError::RefusedByPeer(Refusal::Secret)),
+            Some(&HandshakeError::RefusedByPeer(LinkRefusal::Secret)),
             0,
         );
         assert!(!last.has_incompatible_peer(0));
-        let too_old = HandshakeError::Refused(Refusal::Version {
+        let too_old = HandshakeError::Refused(LinkRefusal::Version {
             theirs_min: 8,
             theirs_max: 8,
             ours_min: 9,
@@ -194,11 +194,15 @@ mod tests {
     fn a_refusal_stays_until_its_address_accepts_or_it_expires() {
         let last = LastRefusal::default();
         let address = |now_ms| last.get(now_ms).map(|(address, _)| address);
-        let secret = HandshakeError::RefusedByPeer(Refusal::Secret);
-        let itself = HandshakeError::RefusedByPeer(Refusal::Itself);
+        let secret = HandshakeError::RefusedByPeer(LinkRefusal::Secret);
+        let itself = HandshakeError::RefusedByPeer(LinkRefusal::Itself);
         last.record("own", Some(&itself), 0);
         assert_eq!(address(0), None);
-        last.record("own", Some(&HandshakeError::Refused(Refusal::Secret)), 0);
+        last.record(
+            "own",
+            Some(&HandshakeError::Refused(LinkRefusal::Secret)),
+            0,
+        );
         last.record("a", Some(&secret), 0);
         last.record("b", Some(&secret), 1);
         last.record("c", None, 1);

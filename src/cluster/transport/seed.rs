@@ -9,7 +9,7 @@ use crate::replica::NodeId;
 
 use super::Transport;
 use super::frame::Class;
-use super::handshake::{HandshakeError, Refusal};
+use super::handshake::{HandshakeError, LinkRefusal};
 use super::link::connect;
 
 /// Delay between attempts at an address that has not answered.
@@ -45,7 +45,7 @@ pub(super) async fn probe(transport: &Arc<Transport>, seed: &str) {
                 transport.ensure_peer(&who.name, &who.address);
                 found = Some(node_id(&who.name));
             }
-            Err(HandshakeError::RefusedByPeer(Refusal::Itself)) => return,
+            Err(HandshakeError::RefusedByPeer(LinkRefusal::Itself)) => return,
             Err(error) => {
                 transport.learn_shards(seed, &error).await;
                 transport.log_refusal(seed, None, &error);

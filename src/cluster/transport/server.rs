@@ -21,7 +21,7 @@ use crate::protocol::peer_message::PeerMessage;
 use super::answers::Answers;
 use super::bulk::{Assembly, invalid};
 use super::frame::{Class, Framing, Outbound, log_damage};
-use super::handshake::{self, HandshakeError, Introduction, Refusal};
+use super::handshake::{self, HandshakeError, Introduction, LinkRefusal};
 use super::link::HANDSHAKE_TIMEOUT;
 use super::peer::Peer;
 use super::refusal::PeerShards;
@@ -121,7 +121,7 @@ async fn serve_peer(
     drop(pending);
     let (stream, who, class) = match result {
         Ok(met) => met,
-        Err(HandshakeError::Refused(Refusal::Itself)) => return,
+        Err(HandshakeError::Refused(LinkRefusal::Itself)) => return,
         Err(error) => {
             transport.log_refusal(&address.ip().to_string(), Some(address), &error);
             return;
@@ -197,11 +197,11 @@ const BACKPRESSURE_POLL_INTERVAL: Duration = Duration::from_millis(1);
 const BACKPRESSURE_POLLS_MAX: u32 = 20;
 
 /// Checks that an authenticated peer belongs to this cluster.
-fn admit(transport: &Transport, who: &Introduction) -> Result<(), Refusal> {
+fn admit(transport: &Transport, who: &Introduction) -> Result<(), LinkRefusal> {
     if who.process == transport.process {
-        return Err(Refusal::Itself);
+        return Err(LinkRefusal::Itself);
     }
-    let clash = || Refusal::NameClash {
+    let clash = || LinkRefusal::NameClash {
         name: who.name.clone(),
     };
     if who.name == transport.name {
@@ -210,7 +210,7 @@ fn admit(transport: &Transport, who: &Introduction) -> Result<(), Refusal> {
     if let (Some(dialer), Some(acceptor)) = (&who.cluster_id, &*transport.cluster_id.read())
         && dialer != acceptor
     {
-        return Err(Refusal::ClusterId {
+        return Err(LinkRefusal::ClusterId {
             dialer: dialer.clone(),
             acceptor: acceptor.clone(),
         });
@@ -219,7 +219,7 @@ fn admit(transport: &Transport, who: &Introduction) -> Result<(), Refusal> {
         transport
             .last_refusal
             .record_shards(PeerShards::of(who), monotonic_ms());
-        return Err(Refusal::Shards {
+        return Err(LinkRefusal::Shards {
             dialer: who.shards,
             acceptor: transport.shards,
         });

@@ -14,7 +14,7 @@ use crate::env::clock::monotonic_ms;
 use crate::settings::Dns;
 
 use super::frame::Class;
-use super::handshake::{HandshakeError, Refusal, SHARDS_UNKNOWN};
+use super::handshake::{HandshakeError, LinkRefusal, SHARDS_UNKNOWN};
 use super::link::{HANDSHAKE_TIMEOUT, connect};
 use super::refusal::PeerShards;
 use super::{Transport, discovery};
@@ -81,7 +81,7 @@ impl Transport {
     }
 
     async fn confirm_shards(&self, address: &str, error: &HandshakeError) -> Option<PeerShards> {
-        let HandshakeError::RefusedByPeer(Refusal::Shards { acceptor, .. }) = error else {
+        let HandshakeError::RefusedByPeer(LinkRefusal::Shards { acceptor, .. }) = error else {
             return None;
         };
         // A connection of this class does not make the peer register this node.

@@ -26,7 +26,7 @@ use crate::config::tls::{Expiry, Fault, NodeConfig, NodeLoader, TlsError, names}
 use crate::env::socket::Stream;
 
 use super::channel::Channel;
-use super::handshake::{self, HandshakeError, Refusal};
+use super::handshake::{self, HandshakeError, LinkRefusal};
 use super::linger;
 use super::link::HANDSHAKE_TIMEOUT;
 
@@ -101,12 +101,12 @@ impl Tls {
     }
 
     /// Checks that a certificate with these names is valid for the node.
-    pub(super) fn check_name(&self, shown: &[String], node: &str) -> Result<(), Refusal> {
+    pub(super) fn check_name(&self, shown: &[String], node: &str) -> Result<(), LinkRefusal> {
         let allowed = self.settings.names_of(node);
         if !self.settings.hostname_verification || names::is_for(shown, &allowed) {
             return Ok(());
         }
-        Err(Refusal::Name {
+        Err(LinkRefusal::Name {
             name: node.to_owned(),
             found: names::listed(shown),
             allowed: allowed.join(" or "),
@@ -188,9 +188,9 @@ pub(super) async fn accept(
         } else if tls.is_none_or(Tls::is_optional) {
             Ok((stream, Channel::Plain))
         } else {
-            handshake::refuse(&mut stream, Refusal::Plain).await?;
+            handshake::refuse(&mut stream, LinkRefusal::Plain).await?;
             linger::close(stream).await;
-            Err(HandshakeError::Refused(Refusal::Plain))
+            Err(HandshakeError::Refused(LinkRefusal::Plain))
         }
     };
     timeout(limit(tls), accepting)
@@ -251,7 +251,7 @@ pub(super) fn classify_error(error: HandshakeError) -> HandshakeError {
             fault: Fault::Missing,
         },
         rustls::Error::AlertReceived(AlertDescription::InsufficientSecurity) => {
-            HandshakeError::RefusedByPeer(Refusal::Tls)
+            HandshakeError::RefusedByPeer(LinkRefusal::Tls)
         }
         rustls::Error::AlertReceived(alert) => match Fault::of_alert(*alert) {
             Some(fault) => HandshakeError::OwnCertificate { fault },

@@ -242,7 +242,7 @@ async fn a_certificate_must_match_the_announced_node_name() {
     let good = rig.node("good");
     let other = rig.settings("posing", &rig.ca.node(&["other"], 1));
     let posing = node("posing", Some(other.clone()));
-    let expected = |refusal: &Refusal| {
+    let expected = |refusal: &LinkRefusal| {
         let text = refusal.to_string();
         text.starts_with("the certificate of posing is for other; allowed: posing; ")
             && text.contains("<hostname-verification>")
@@ -376,11 +376,11 @@ async fn a_proxy_that_ends_tls_on_both_sides_is_refused() {
     );
     assert_matches!(
         dialed.err(),
-        Some(HandshakeError::RefusedByPeer(Refusal::Secret))
+        Some(HandshakeError::RefusedByPeer(LinkRefusal::Secret))
     );
     assert_matches!(
         accepted.err(),
-        Some(HandshakeError::Refused(Refusal::Secret))
+        Some(HandshakeError::Refused(LinkRefusal::Secret))
     );
 }
 
@@ -388,7 +388,7 @@ async fn a_proxy_that_ends_tls_on_both_sides_is_refused() {
 async fn dial_without_tls(
     dialer: &Transport,
     acceptor: Arc<Transport>,
-) -> Result<Introduction, Refusal> {
+) -> Result<Introduction, LinkRefusal> {
     let (listener, address) = listener().await;
     tokio::spawn(async move {
         loop {
@@ -422,10 +422,10 @@ async fn the_previous_release_is_dialed_in_plaintext_until_the_cluster_version_i
         assert!(!who.unwrap().is_encrypted);
         dialer.set_versions(ENCRYPTED_LINKS, VERSION_MAX);
         let who = dial_without_tls(&dialer, of_previous_release()).await;
-        assert_eq!(who, Err(Refusal::Tls));
+        assert_eq!(who, Err(LinkRefusal::Tls));
     }
     let who = dial_without_tls(&rig.node("strict"), of_previous_release()).await;
-    assert_eq!(who, Err(Refusal::Tls));
+    assert_eq!(who, Err(LinkRefusal::Tls));
 }
 
 #[tokio::test]
@@ -436,7 +436,7 @@ async fn a_forged_alert_gives_two_current_nodes_no_plaintext_link() {
         (rig.optional("a"), rig.optional("b")),
     ] {
         let who = dial_without_tls(&dialer, acceptor).await;
-        assert_eq!(who, Err(Refusal::Downgrade));
+        assert_eq!(who, Err(LinkRefusal::Downgrade));
     }
 }
 
@@ -459,7 +459,7 @@ async fn the_previous_release_may_dial_in_plaintext_unless_certificates_are_requ
         assert_eq!(dialed.is_ok(), is_met);
         match accepted {
             Ok((_, who, _)) => assert!(is_met && !who.is_encrypted),
-            Err(error) => assert_matches!(error, HandshakeError::Refused(Refusal::Plain)),
+            Err(error) => assert_matches!(error, HandshakeError::Refused(LinkRefusal::Plain)),
         }
     }
 }

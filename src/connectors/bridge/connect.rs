@@ -41,7 +41,7 @@ pub(super) struct Connected {
     pub address: String,
 }
 
-enum Refusal {
+enum ConnectFailure {
     /// The broker may not know the bridge bit.
     Protocol(String),
     Other(String),
@@ -68,18 +68,18 @@ pub(super) async fn connect(
             Box::pin(tokio::time::timeout(TIMEOUT, async move {
                 let stream = open(remote, host, *port, address, tls)
                     .await
-                    .map_err(Refusal::Other)?;
+                    .map_err(ConnectFailure::Other)?;
                 log_in(stream, forwarding, address, as_bridge, unanswered).await
             }))
         };
         let as_bridge = remote.try_private && !remote.version.is_v5();
         let mut result = attempt(as_bridge).await;
-        if as_bridge && matches!(result, Ok(Err(Refusal::Protocol(_)))) {
+        if as_bridge && matches!(result, Ok(Err(ConnectFailure::Protocol(_)))) {
             result = attempt(false).await;
         }
         match result {
             Ok(Ok(connected)) => return Ok(connected),
-            Ok(Err(Refusal::Protocol(reason) | Refusal::Other(reason))) => {
+            Ok(Err(ConnectFailure::Protocol(reason) | ConnectFailure::Other(reason))) => {
                 failures.push(format!("{address}: {reason}"))
             }
             Err(_) => failures.push(format!(
@@ -150,10 +150,10 @@ async fn log_in(
     address: &str,
     as_bridge: bool,
     unanswered: &AtomicU32,
-) -> Result<Connected, Refusal> {
+) -> Result<Connected, ConnectFailure> {
     let version = forwarding.bridge.remote.version;
     let closed = |error: io::Error| {
-        Refusal::Protocol(format!(
+        ConnectFailure::Protocol(format!(
             "closed before CONNACK ({error}); check the port, TLS and the MQTT version"
         ))
     };
@@ -171,7 +171,7 @@ async fn log_in(
             Ok(Some(Packet::Connack(connack))) => break connack,
             Ok(None) => {}
             Ok(Some(_)) | Err(_) => {
-                return Err(Refusal::Protocol(
+                return Err(ConnectFailure::Protocol(
                     "the answer is not a CONNACK of this MQTT version; check the port, TLS and <version>".to_owned(),
                 ));
             }
@@ -189,12 +189,12 @@ async fn log_in(
     };
     match connack.reason_code {
         ReasonCode::UnsupportedProtocolVersion => {
-            Err(Refusal::Protocol(refused("; change <version>")))
+            Err(ConnectFailure::Protocol(refused("; change <version>")))
         }
-        ReasonCode::BadUserNameOrPassword | ReasonCode::NotAuthorized => Err(Refusal::Other(
-            refused("; check the user name and password"),
-        )),
-        code if code.is_error() => Err(Refusal::Other(refused(""))),
+        ReasonCode::BadUserNameOrPassword | ReasonCode::NotAuthorized => Err(
+            ConnectFailure::Other(refused("; check the user name and password")),
+        ),
+        code if code.is_error() => Err(ConnectFailure::Other(refused(""))),
         _ => Ok(Connected {
             stream,
             input,

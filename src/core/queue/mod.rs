@@ -12,4 +12,3 @@ pub use byte_limits::ByteLimits;
 pub use client_queue::{ClientQueue, End, Pop, Push, QueueLimits};
 pub use dispatch::{Dispatched, Dispatcher};
 pub use prefetch::{PrefetchWindow, ReserveRequest, SharedQueueView};
-

@@ -62,7 +62,6 @@ pub use state::excess::Grace;
 pub use state::lost::LostScan;
 pub use state::received::MessageLayout;
 
-
 /// Durable consumers: named queues that connectors read.
 pub mod consumer {
     pub use super::sessions::Checkpoint;

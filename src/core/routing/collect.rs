@@ -166,8 +166,7 @@ pub fn merge_copies(copies: &mut Vec<ClientMatch>) {
         for copy in &*rest {
             last.merge(copy);
             // [MQTT-3.3.4-4]
-            last.subscription_ids
-                .extend(&copy.subscription_ids);
+            last.subscription_ids.extend(&copy.subscription_ids);
         }
     }
     copies.truncate(COPIES_MAX);

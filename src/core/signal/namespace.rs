@@ -6,7 +6,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::mqtt::{Message, Origin, QoS, UserProperties};
 
-
 /// A namespace that wraps another message's topic. `$client-events` is not one, because it wraps no
 /// topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]

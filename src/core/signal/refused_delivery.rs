@@ -20,12 +20,12 @@ const MARK: &str = "\0refusal";
 
 /// The subscriber's answer. The order of the fields is part of the data format.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Refusal {
+pub struct DeliveryRefusal {
     pub reason_code: u8,
     pub reason_string: Option<ByteString>,
 }
 
-impl Refusal {
+impl DeliveryRefusal {
     pub fn new(reason_code: u8, reason_string: Option<ByteString>) -> Self {
         Self {
             reason_code,

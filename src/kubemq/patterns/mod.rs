@@ -21,7 +21,6 @@ use crate::settings::KubeMqSettings;
 use channels::{Channels, Traffic};
 use rpc::Rpc;
 
-
 /// The patterns of one node.
 pub struct Operations {
     pub settings: KubeMqSettings,

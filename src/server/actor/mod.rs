@@ -33,4 +33,3 @@ pub use context::prevented::Prevented;
 pub use context::{NodeSettings, ServerContext};
 pub use mailbox::transport::Transport;
 pub use retained::state::reservations::RetainedLimits;
-

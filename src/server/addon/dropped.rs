@@ -7,7 +7,7 @@ use super::render::{
 use super::settings::AddonSettings;
 use crate::mqtt::{GroupId, QoS};
 use crate::signal::namespace::{Annotation, Namespace};
-use crate::signal::refused_delivery::Refusal;
+use crate::signal::refused_delivery::DeliveryRefusal;
 use crate::signal::removal::RemovalReason;
 use crate::signal::{DropReason, Dropped, Receiver};
 use crate::telemetry::AddonCounter;
@@ -17,7 +17,7 @@ pub(super) fn render(dropped: &Dropped, settings: &AddonSettings, now_ms: u64) -
     if !settings.dropped {
         return rendered(Ok(None), counts, None);
     }
-    let (refusal, unmarked) = Refusal::split(dropped).unzip();
+    let (refusal, unmarked) = DeliveryRefusal::split(dropped).unzip();
     let mut properties = properties(
         &dropped.receiver,
         refusal.is_some() || names_member(dropped),

@@ -26,6 +26,5 @@ pub use settings::AddonSettings;
 
 pub use crate::telemetry::AddonCounter;
 
-
 #[cfg(test)]
 pub(crate) mod fixture;

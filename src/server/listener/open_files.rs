@@ -6,7 +6,6 @@ use std::os::fd::{AsRawFd, RawFd};
 use rustix::io::fcntl_dupfd_cloexec;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-
 /// Maximum preallocated size of the descriptor table, at 8 bytes of kernel memory per entry.
 /// Containers often allow a billion descriptors.
 const TABLE_MAX: i32 = 256 * 1024;

@@ -68,7 +68,7 @@ pub(super) struct Refusals {
 }
 
 /// A permit to send a CONNACK to a refused connection.
-pub(super) struct Refusal {
+pub(super) struct RefusalPermit {
     answers: Arc<Semaphore>,
     reason: Reason,
     _permit: Permit,
@@ -85,16 +85,16 @@ impl Refusals {
     }
 
     /// `None` if the connection must be closed without an answer.
-    pub(super) fn begin(&self, reason: Reason) -> Option<Refusal> {
+    pub(super) fn begin(&self, reason: Reason) -> Option<RefusalPermit> {
         self.begin_at(self.started.elapsed(), reason)
     }
 
-    fn begin_at(&self, now: Duration, reason: Reason) -> Option<Refusal> {
+    fn begin_at(&self, now: Duration, reason: Reason) -> Option<RefusalPermit> {
         let permit = Permit::take(&self.open, reason.open_max)?;
         if let Some(rate) = &self.rate {
             rate.reserve(now, Duration::ZERO)?;
         }
-        Some(Refusal {
+        Some(RefusalPermit {
             answers: Arc::clone(&self.answers),
             reason,
             _permit: permit,
@@ -102,7 +102,7 @@ impl Refusals {
     }
 }
 
-impl Refusal {
+impl RefusalPermit {
     /// Answers an MQTT 5 CONNECT with the cause. MQTT 3 has no such codes. `open` performs the
     /// handshakes.
     pub(super) async fn send(self, open: impl Future<Output = Option<Box<dyn Transport>>>) {
@@ -331,7 +331,7 @@ mod tests {
             let socket = Socket::Plain(PrefixedStream::new(bytes::Bytes::new(), server));
             let server: Box<dyn Transport> = Box::new(StreamTransport::new(socket));
             let taken = Arc::default();
-            let refusal = Refusal {
+            let refusal = RefusalPermit {
                 reason: RATE_EXCEEDED,
                 answers: Arc::new(Semaphore::new(1)),
                 _permit: Permit::take(&taken, 1).unwrap(),

@@ -19,7 +19,6 @@ use crate::actor::Transport;
 use crate::actor::memory::buffers::scale::BufferScale;
 use socket_limit::SocketLimit;
 
-
 /// rustls's default limit on records that wait for the socket.
 const TLS_BUFFER_BYTES: usize = 64 * 1024;
 

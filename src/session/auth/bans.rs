@@ -6,7 +6,6 @@ use bytestring::ByteString;
 
 use super::unstable::Cause;
 
-
 /// Limit on the number of bans. Above it, or above `BYTES_MAX` bytes of names, the bans that end
 /// first are dropped.
 pub const BANS_MAX: usize = 10_000;

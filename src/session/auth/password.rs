@@ -13,7 +13,6 @@ use super::scram::Mechanism;
 use crate::config::mosquitto::PasswordHash;
 use crate::config::rbac::{Hash, Password, ScramVerifier};
 
-
 /// A longer password is refused without being hashed.
 pub const PASSWORD_LEN_MAX: usize = 4096;
 

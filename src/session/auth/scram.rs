@@ -20,7 +20,6 @@ use super::{Answer, Principal, Refusal, Verdict};
 use crate::config::rbac::ScramVerifier;
 use crate::mqtt::ReasonCode;
 
-
 /// Maximum length of a SCRAM message in bytes.
 const MESSAGE_LEN_MAX: usize = 4096;
 

@@ -8,7 +8,7 @@ use super::will;
 use crate::auth::Principal;
 use crate::interface::activity::Denial;
 use crate::interface::effect::{Effect, Registration};
-use crate::kubemq::{Destination, Grammar, Publication, Refusal};
+use crate::kubemq::{Destination, Grammar, GrammarRefusal, Publication};
 use crate::limits::error::Violation;
 use crate::limits::keep_alive;
 use crate::limits::peer::{PROTOCOL_MAX_PACKET_SIZE_BYTES, Peer};
@@ -160,7 +160,7 @@ pub(crate) fn apply_grammar(grammar: Grammar, connect: &mut Connect) -> Result<(
     match grammar.publish(publication, &connect.client_id, connect.protocol) {
         Ok(Destination::Channel(_, topic)) => will.topic = topic,
         // Nobody could receive these.
-        Ok(Destination::Reply) | Err(Refusal::RpcNeedsV5) => connect.will = None,
+        Ok(Destination::Reply) | Err(GrammarRefusal::RpcNeedsV5) => connect.will = None,
         Err(refusal) => return Err(Violation::WillGrammar(refusal)),
     }
     Ok(())

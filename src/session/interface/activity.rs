@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytestring::ByteString;
 
 use crate::mqtt::{Message, PublishRefusal, QoS, ReasonCode};
-use crate::signal::refused_delivery::Refusal;
+use crate::signal::refused_delivery::DeliveryRefusal;
 
 /// The most denials that wait for the caller.
 const DENIALS_MAX: usize = 64;
@@ -42,7 +42,7 @@ pub struct Denial {
 /// A delivery that the client has refused.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RefusedDelivery {
-    pub refusal: Refusal,
+    pub refusal: DeliveryRefusal,
     pub qos: QoS,
     /// See `Machine::keep_last_sent`.
     pub message: Option<Arc<Message>>,

@@ -5,7 +5,6 @@ use std::fmt;
 use bytes::Bytes;
 use bytestring::ByteString;
 
-
 /// The input of one authentication step, for the caller to verify.
 #[derive(Clone, PartialEq)]
 pub struct AuthInput {

@@ -2,7 +2,7 @@
 
 use bytestring::ByteString;
 
-use super::{Grammar, Pattern, Refusal, canonical, channel, check_reserved};
+use super::{Grammar, GrammarRefusal, Pattern, canonical, channel, check_reserved};
 use crate::auth::Principal;
 use crate::mqtt::packet::SubscriptionOptions;
 use crate::mqtt::{ProtocolVersion, QoS, SubscriptionFilter, topic_filter, topic_name};
@@ -35,17 +35,18 @@ impl Grammar {
         (options, identifier): (SubscriptionOptions, Option<u32>),
         client_id: &str,
         protocol: ProtocolVersion,
-    ) -> Result<Subscribed, Refusal> {
+    ) -> Result<Subscribed, GrammarRefusal> {
         if written.len() > FILTER_BYTES_MAX {
-            return Err(Refusal::TooLong);
+            return Err(GrammarRefusal::TooLong);
         }
         // Copy it: the decoded slice would keep the whole packet in memory.
         let written = ByteString::from(&**written);
-        let parsed = SubscriptionFilter::parse(&written).map_err(|_| Refusal::FilterInvalid)?;
+        let parsed =
+            SubscriptionFilter::parse(&written).map_err(|_| GrammarRefusal::FilterInvalid)?;
         let is_shared = parsed.share.is_some();
         if topic_name::is_reserved(&parsed.filter) {
             if is_shared {
-                return Err(Refusal::SharedNotQueue);
+                return Err(GrammarRefusal::SharedNotQueue);
             }
             check_reserved(&parsed.filter, client_id)?;
             return Ok(Subscribed {
@@ -58,14 +59,14 @@ impl Grammar {
         }
         let (pattern, levels) = self.split(&parsed.filter)?;
         let qos = match pattern {
-            _ if is_shared && !protocol.is_v5() => Err(Refusal::SharedNeedsV5),
-            _ if is_shared && pattern != Pattern::Queues => Err(Refusal::SharedNotQueue),
+            _ if is_shared && !protocol.is_v5() => Err(GrammarRefusal::SharedNeedsV5),
+            _ if is_shared && pattern != Pattern::Queues => Err(GrammarRefusal::SharedNotQueue),
             Pattern::Events => Ok(options.qos),
-            _ if parsed.has_wildcard() => Err(Refusal::Wildcard),
+            _ if parsed.has_wildcard() => Err(GrammarRefusal::Wildcard),
             Pattern::Store => Ok(options.qos),
-            Pattern::Commands | Pattern::Queries => Err(Refusal::Responder),
-            Pattern::Queues if !is_shared => Err(Refusal::QueueNotShared),
-            Pattern::Queues if options.qos == QoS::AtMostOnce => Err(Refusal::QueueQos0),
+            Pattern::Commands | Pattern::Queries => Err(GrammarRefusal::Responder),
+            Pattern::Queues if !is_shared => Err(GrammarRefusal::QueueNotShared),
+            Pattern::Queues if options.qos == QoS::AtMostOnce => Err(GrammarRefusal::QueueQos0),
             Pattern::Queues => Ok(QoS::AtLeastOnce),
         }?;
         let canonical = SubscriptionFilter {

@@ -20,7 +20,7 @@ const NONE: Grammar = Grammar {
     ..EVENTS
 };
 
-fn outcome(result: Result<Destination, Refusal>) -> String {
+fn outcome(result: Result<Destination, GrammarRefusal>) -> String {
     match result {
         Ok(Destination::Channel(pattern, topic)) => {
             format!("{} {}", pattern.prefix(), channel::of(&topic))
@@ -44,7 +44,7 @@ fn subscribe(
     filter: &str,
     qos: u8,
     protocol: ProtocolVersion,
-) -> Result<Subscribed, Refusal> {
+) -> Result<Subscribed, GrammarRefusal> {
     let qos = QoS::from_bits(qos).unwrap();
     let options = SubscriptionOptions {
         qos,
@@ -139,9 +139,12 @@ fn requests_over_mqtt_3_are_dropped_with_a_success() {
     };
     assert_eq!(
         EVENTS.publish(message, "me", ProtocolVersion::V3_1_1),
-        Err(Refusal::RpcNeedsV5)
+        Err(GrammarRefusal::RpcNeedsV5)
     );
-    assert_eq!(Refusal::RpcNeedsV5.publish_code(), ReasonCode::Success);
+    assert_eq!(
+        GrammarRefusal::RpcNeedsV5.publish_code(),
+        ReasonCode::Success
+    );
 }
 
 #[test]
@@ -207,7 +210,7 @@ fn filters_get_the_documented_codes() {
     }
     assert_eq!(
         subscribe(EVENTS, "$share/g/queues/x", 1, ProtocolVersion::V3_1_1),
-        Err(Refusal::SharedNeedsV5)
+        Err(GrammarRefusal::SharedNeedsV5)
     );
 }
 

@@ -69,7 +69,7 @@ pub struct Grammar {
 
 impl Grammar {
     /// Splits a topic or filter into its pattern and the levels of its channel.
-    fn split(self, topic: &str) -> Result<(Pattern, &str), Refusal> {
+    fn split(self, topic: &str) -> Result<(Pattern, &str), GrammarRefusal> {
         let (first, rest) = topic.split_once('/').unwrap_or((topic, ""));
         let (pattern, levels) = match Pattern::ALL
             .into_iter()
@@ -77,21 +77,23 @@ impl Grammar {
         {
             Some(pattern) => (pattern, rest),
             None => (
-                self.default_pattern.pattern().ok_or(Refusal::NoPrefix)?,
+                self.default_pattern
+                    .pattern()
+                    .ok_or(GrammarRefusal::NoPrefix)?,
                 topic,
             ),
         };
         if levels.is_empty() {
-            return Err(Refusal::EmptyChannel);
+            return Err(GrammarRefusal::EmptyChannel);
         }
         if levels.len() > channel::BYTES_MAX {
-            return Err(Refusal::TooLong);
+            return Err(GrammarRefusal::TooLong);
         }
         if levels.split(['/', '.']).any(str::is_empty) {
-            return Err(Refusal::EmptySegment);
+            return Err(GrammarRefusal::EmptySegment);
         }
         if levels.contains(|c| matches!(c, '*' | '>') || channel::is_blank(c)) {
-            return Err(Refusal::BadCharacter);
+            return Err(GrammarRefusal::BadCharacter);
         }
         Ok((pattern, levels))
     }
@@ -116,23 +118,23 @@ fn is_own_reply(topic: &str, client_id: &str) -> bool {
 }
 
 /// Checks a topic or filter that starts with `$`. Only the client's own reply namespace is allowed.
-fn check_reserved(topic: &str, client_id: &str) -> Result<(), Refusal> {
+fn check_reserved(topic: &str, client_id: &str) -> Result<(), GrammarRefusal> {
     if is_own_reply(topic, client_id) {
         Ok(())
     } else if topic != "$reply" && !topic.starts_with(REPLY_PREFIX) {
-        Err(Refusal::Reserved)
+        Err(GrammarRefusal::Reserved)
     } else if topic.split('/').any(str::is_empty) {
-        Err(Refusal::EmptySegment)
+        Err(GrammarRefusal::EmptySegment)
     } else if topic.split('/').count() < 3 {
-        Err(Refusal::ShortReply)
+        Err(GrammarRefusal::ShortReply)
     } else {
-        Err(Refusal::ForeignReply)
+        Err(GrammarRefusal::ForeignReply)
     }
 }
 
 /// Why a PUBLISH or a filter is refused. The text goes to the audit log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum Refusal {
+pub enum GrammarRefusal {
     #[error("the topic has no pattern prefix, and the default pattern is none")]
     NoPrefix,
     #[error("empty channel")]
@@ -175,7 +177,7 @@ pub enum Refusal {
     TooManySubscriptions,
 }
 
-impl Refusal {
+impl GrammarRefusal {
     /// The code in PUBACK or PUBREC. A success means that the message is dropped silently.
     pub fn publish_code(self) -> ReasonCode {
         match self {

@@ -2,7 +2,7 @@
 
 use bytestring::ByteString;
 
-use super::{Grammar, Pattern, Refusal, canonical, check_reserved, is_own_reply};
+use super::{Grammar, GrammarRefusal, Pattern, canonical, check_reserved, is_own_reply};
 use crate::mqtt::{Message, ProtocolVersion, UserProperties, topic_name};
 
 /// The most user properties of one message.
@@ -47,14 +47,14 @@ impl Grammar {
         message: Publication<'_>,
         client_id: &str,
         protocol: ProtocolVersion,
-    ) -> Result<Destination, Refusal> {
+    ) -> Result<Destination, GrammarRefusal> {
         let properties = message.user_properties;
         let bytes: usize = properties
             .iter()
             .map(|(name, value)| name.len() + value.len())
             .sum();
         if properties.len() > USER_PROPERTIES_MAX || bytes > USER_PROPERTY_BYTES_MAX {
-            return Err(Refusal::UserProperties);
+            return Err(GrammarRefusal::UserProperties);
         }
         if topic_name::is_reserved(message.topic) {
             return check_reserved(message.topic, client_id).map(|()| Destination::Reply);
@@ -62,13 +62,13 @@ impl Grammar {
         let (pattern, levels) = self.split(message.topic)?;
         if pattern.is_rpc() {
             if !protocol.is_v5() {
-                return Err(Refusal::RpcNeedsV5);
+                return Err(GrammarRefusal::RpcNeedsV5);
             }
             if !message
                 .response_topic
                 .is_some_and(|topic| topic_name::is_valid(topic) && is_own_reply(topic, client_id))
             {
-                return Err(Refusal::ResponseTopic);
+                return Err(GrammarRefusal::ResponseTopic);
             }
         }
         Ok(Destination::Channel(

@@ -2,7 +2,7 @@
 
 use crate::authorization::{UNAVAILABLE, WILL_DENIED};
 use crate::interface::activity::{Fault, FaultKind};
-use crate::kubemq::Refusal;
+use crate::kubemq::GrammarRefusal;
 use crate::mqtt::{PublishRefusal, ReasonCode};
 
 /// A protocol violation or a refusal that ends the connection. MQTT 5 clients get the text as the
@@ -63,7 +63,7 @@ pub(crate) enum Violation {
     #[error("this listener does not support the protocol version")]
     VersionRefused,
     #[error("will: {0}")]
-    WillGrammar(Refusal),
+    WillGrammar(GrammarRefusal),
     #[error("second CONNECT")]
     SecondConnect,
     #[error("packet type is not allowed from a client")]

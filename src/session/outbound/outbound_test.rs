@@ -13,7 +13,7 @@ use crate::limits::settings::SessionSettings;
 use crate::mount::MountPoint;
 use crate::mqtt::packet::{Publish, PublishAck, PublishProperties};
 use crate::mqtt::{Delivery, GroupId, Message, Packet, ReasonCode, Source, codec};
-use crate::signal::refused_delivery::Refusal;
+use crate::signal::refused_delivery::DeliveryRefusal;
 use crate::test_kit::*;
 
 fn share(seq: u64) -> Source {
@@ -754,7 +754,7 @@ fn a_failing_puback_or_pubrec_is_a_refusal_and_a_failing_pubcomp_is_none() {
         assert_eq!(memory.used_bytes(), job.message.memory_bytes());
         rig.packet(packet(failing(packet_id, ReasonCode::QuotaExceeded)));
         let expected = RefusedDelivery {
-            refusal: Refusal::new(0x97, Some("why".into())),
+            refusal: DeliveryRefusal::new(0x97, Some("why".into())),
             qos,
             message: Some(job.message),
         };

@@ -10,7 +10,7 @@ use super::{Outbound, Step};
 use crate::interface::activity::RefusedDelivery;
 use crate::mqtt::packet::PacketId;
 use crate::mqtt::{Message, Packet, QoS};
-use crate::signal::refused_delivery::Refusal;
+use crate::signal::refused_delivery::DeliveryRefusal;
 
 /// Counts the bytes of the messages that some connections keep.
 #[derive(Debug, Default)]
@@ -66,7 +66,7 @@ impl Outbound {
         }
         let in_flight = self.in_flight.get(ack.packet_id)?;
         (in_flight.step == step).then(|| RefusedDelivery {
-            refusal: Refusal::new(ack.reason_code.byte(), ack.reason_string.clone()),
+            refusal: DeliveryRefusal::new(ack.reason_code.byte(), ack.reason_string.clone()),
             qos,
             message: in_flight.kept.as_ref().map(|it| Arc::clone(&it.message)),
         })

@@ -15,7 +15,6 @@ use crate::interface::error::StorageError;
 use crate::interface::space::{Volume, default_reserve_bytes, free_bytes};
 use crate::interface::stats::disk_bytes;
 
-
 /// The plan or result of a recovery.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Recovery {

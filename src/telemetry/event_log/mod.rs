@@ -25,7 +25,6 @@ use crate::signal::{DropReason, Dropped};
 pub use files::Files;
 pub use line::{ClientInfo, Event, IsSecret};
 
-
 /// Capacity of the buffer of unwritten lines.
 const PENDING_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// A batch is written after this delay or at `BATCH_BYTES`. One write and one wake-up per line

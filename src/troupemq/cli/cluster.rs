@@ -19,7 +19,6 @@ use crate::edge::rest::model::ClusterWithZones;
 
 use super::{EXIT_CONFIG, write_line};
 
-
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 #[command(after_long_help = EXAMPLES)]
 pub struct ClusterArgs {

@@ -37,7 +37,7 @@ const MESSAGE: &str = "received_at timestamptz NOT NULL, topic text NOT NULL, qo
 
 /// What became of a message that has no row.
 #[derive(Clone)]
-pub(super) enum Refusal {
+pub(super) enum RowRefusal {
     DeadLetter,
     /// The dead letters did not take it either.
     Dropped(String),
@@ -48,7 +48,7 @@ pub(super) enum Refusal {
 pub(super) struct History {
     /// The messages without a row, by position. They are added before the commit, whose answer may
     /// be lost.
-    pub refusals: BTreeMap<u64, Refusal>,
+    pub refusals: BTreeMap<u64, RowRefusal>,
     /// The committed messages that the database no longer has, and that are not reported yet.
     pub lost: u64,
     /// How many rows a trigger has discarded, by the last position of their transaction. They are
@@ -381,7 +381,7 @@ impl Database {
         new: &[Item],
         refused: Vec<(usize, String)>,
         stored: Stored,
-        refusals: &mut BTreeMap<u64, Refusal>,
+        refusals: &mut BTreeMap<u64, RowRefusal>,
     ) -> Result<(), Error> {
         let Some(Item { id: first, .. }) = new.first() else {
             return Ok(());
@@ -405,7 +405,7 @@ impl Database {
             });
             refusals.insert(
                 position,
-                detail.map_or(Refusal::DeadLetter, Refusal::Dropped),
+                detail.map_or(RowRefusal::DeadLetter, RowRefusal::Dropped),
             );
         }
         // Positions that are used again must not inherit a refusal.
@@ -425,7 +425,7 @@ impl Database {
     async fn recall_refusals(
         &self,
         written: &[Item],
-        refusals: &mut BTreeMap<u64, Refusal>,
+        refusals: &mut BTreeMap<u64, RowRefusal>,
     ) -> Result<(), Error> {
         let (Some(first), Some(last)) = (written.first(), written.last()) else {
             return Ok(());
@@ -442,8 +442,8 @@ impl Database {
             refusals
                 .entry(position.unsigned_abs())
                 .or_insert_with(|| match position {
-                    ..0 => Refusal::DeadLetter,
-                    _ => Refusal::Dropped(format!(
+                    ..0 => RowRefusal::DeadLetter,
+                    _ => RowRefusal::Dropped(format!(
                         "the row was refused, and {DEAD_LETTERS} could not take it"
                     )),
                 });

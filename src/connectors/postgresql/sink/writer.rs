@@ -12,7 +12,7 @@ use troupemq_server::consumer::{
 };
 use troupemq_server::service::{ServiceContext, StartError};
 
-use super::database::{Database, History, Refusal, Unclear};
+use super::database::{Database, History, RowRefusal, Unclear};
 use super::probes;
 use super::replay::Replay;
 use super::settings::{PostgresSettings, SinkSettings};
@@ -201,12 +201,12 @@ impl Sink for Writer {
         for ((index, item), verdict) in batch.iter().enumerate().zip(&mut written.verdicts) {
             match self.history.refusals.remove(&item.id.position) {
                 None => {}
-                Some(Refusal::DeadLetter) => self.skipped.push((
+                Some(RowRefusal::DeadLetter) => self.skipped.push((
                     index,
                     LeftOut::DeadLetter,
                     "the row was refused; troupemq_dead_letters has the cause",
                 )),
-                Some(Refusal::Dropped(detail)) => {
+                Some(RowRefusal::Dropped(detail)) => {
                     *verdict = Verdict::Rejected {
                         reason: DropReason::InternalError,
                         detail,

@@ -26,7 +26,7 @@ mod retained_cursor_test;
 use self::scope::Scope;
 use crate::fault_injection::{InjectedFault, is_injected};
 use crate::mqtt::ReasonCode;
-use crate::replica::channel::{ChannelOutcome, Refusal};
+use crate::replica::channel::{ChannelOutcome, ChannelRefusal};
 use crate::replica::command::{
     Batch, Command, Extension, Operation, Proposal, carries_node_condition,
 };
@@ -279,7 +279,7 @@ impl State {
             Operation::Extension(extension) => self.apply_extension(scope, &extension),
             Operation::MalformedAccess => Outcome::Stale,
             Operation::MalformedDurable => {
-                Outcome::Channel(ChannelOutcome::Refused(Refusal::NotFound))
+                Outcome::Channel(ChannelOutcome::Refused(ChannelRefusal::NotFound))
             }
             Operation::MalformedExtension => Outcome::Refused(ReasonCode::UnspecifiedError),
         }

@@ -2,7 +2,7 @@
 
 use bytestring::ByteString;
 
-use super::command::{ChannelCommand, ChannelOutcome, HolderId, Refusal};
+use super::command::{ChannelCommand, ChannelOutcome, ChannelRefusal, HolderId};
 use super::key::{ChannelKey, Pattern};
 use super::message::{Header, Traffic};
 use super::table::{ChannelUpdate, Edit};
@@ -10,7 +10,7 @@ use crate::fault_injection::{ChannelFault, is_channel_fault};
 use crate::replica::ids::{Incarnation, NodeId};
 use crate::replica::records::{ChannelId, ChannelRecord};
 
-pub(super) type Applied = Result<ChannelOutcome, Refusal>;
+pub(super) type Applied = Result<ChannelOutcome, ChannelRefusal>;
 
 impl ChannelUpdate<'_> {
     pub(crate) fn apply(
@@ -149,7 +149,11 @@ impl ChannelUpdate<'_> {
         key: &ChannelKey,
         change: impl FnOnce(&mut Edit<'_>) -> Applied,
     ) -> Applied {
-        let id = *self.channels.by_key.get(key).ok_or(Refusal::NotFound)?;
+        let id = *self
+            .channels
+            .by_key
+            .get(key)
+            .ok_or(ChannelRefusal::NotFound)?;
         self.edit_channel(id, change)?
     }
 
@@ -158,7 +162,7 @@ impl ChannelUpdate<'_> {
         id: ChannelId,
         change: impl FnOnce(&mut Edit<'_>) -> Applied,
     ) -> Applied {
-        self.channels.get(id).ok_or(Refusal::NotFound)?;
+        self.channels.get(id).ok_or(ChannelRefusal::NotFound)?;
         self.edit_channel(id, change)?
     }
 
@@ -211,10 +215,10 @@ impl ChannelUpdate<'_> {
 pub(super) fn check_holder(
     submitter: (NodeId, Incarnation),
     holder: HolderId,
-) -> Result<(), Refusal> {
+) -> Result<(), ChannelRefusal> {
     if (holder.node, holder.incarnation) == submitter {
         Ok(())
     } else {
-        Err(Refusal::UnknownHolder)
+        Err(ChannelRefusal::UnknownHolder)
     }
 }

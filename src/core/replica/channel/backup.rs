@@ -11,7 +11,7 @@ use bytestring::ByteString;
 use serde::{Deserialize, Serialize};
 
 use super::apply::Applied;
-use super::command::{ChannelOutcome, Refusal, Retention};
+use super::command::{ChannelOutcome, ChannelRefusal, Retention};
 use super::key::{ChannelKey, Pattern};
 use super::log::PAGE_BYTES;
 use super::maintenance::STEP_MESSAGES;
@@ -185,7 +185,7 @@ impl Edit<'_> {
     /// repeated.
     pub(super) fn restore(&mut self, channel: &BackupChannel) -> Applied {
         if channel.first_sequence.max(channel.next_sequence) > SEQUENCE_MAX {
-            return Err(Refusal::UnknownSequence(channel.next_sequence));
+            return Err(ChannelRefusal::UnknownSequence(channel.next_sequence));
         }
         let head = &mut *self.head;
         head.is_declared |= channel.is_declared;
@@ -215,9 +215,9 @@ impl Edit<'_> {
             Pattern::Queues if message.number > self.head.last_imported => {
                 self.import_queued(message)
             }
-            Pattern::Store | Pattern::Queues => return Err(Refusal::Stale),
+            Pattern::Store | Pattern::Queues => return Err(ChannelRefusal::Stale),
             Pattern::Events | Pattern::Commands | Pattern::Queries => {
-                return Err(Refusal::NotFound);
+                return Err(ChannelRefusal::NotFound);
             }
         }
         Ok(ChannelOutcome::Done)

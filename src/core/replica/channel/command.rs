@@ -102,7 +102,7 @@ pub enum ChannelCommand {
     Transferred { through: u64 },
     /// Creates a channel from a backup, ahead of its messages.
     Restore(BackupChannel),
-    /// Adds a message from a backup. Outcome: `Done`, or `Refusal::Stale` if it was added before.
+    /// Adds a message from a backup. Outcome: `Done`, or `ChannelRefusal::Stale` if it was added before.
     Import {
         key: ChannelKey,
         message: Box<BackupMessage>,
@@ -194,12 +194,12 @@ pub enum ChannelOutcome {
         channel: ChannelId,
         sequences: Range<u64>,
     },
-    Refused(Refusal),
+    Refused(ChannelRefusal),
 }
 
 /// Why a command changed nothing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Refusal {
+pub enum ChannelRefusal {
     NotFound,
     TooManyChannels,
     TooManyMembers,

@@ -59,7 +59,7 @@ pub enum DurableCommand {
     },
     /// Stores the Packet Identifier of a QoS 2 PUBLISH in its session, together with the message
     /// that is to be transferred to a channel. Outcome: `Stored` with the number of the transfer,
-    /// `Done` without a message, or `Refusal::Stale` for a resend.
+    /// `Done` without a message, or `ChannelRefusal::Stale` for a resend.
     Stage {
         client: ByteString,
         connection: ConnectionRef,

@@ -14,7 +14,7 @@ use bytestring::ByteString;
 use serde::{Deserialize, Serialize};
 
 use super::apply::Applied;
-use super::command::{ChannelOutcome, HolderId, Refusal, Start};
+use super::command::{ChannelOutcome, ChannelRefusal, HolderId, Start};
 use super::group::{Group, GroupTurn, MEMBERS_MAX};
 use super::message::Traffic;
 use super::table::{Channel, Edit};
@@ -216,7 +216,7 @@ impl Edit<'_> {
         start: Start,
     ) -> Applied {
         if self.groups.members() >= MEMBERS_MAX {
-            return Err(Refusal::TooManyMembers);
+            return Err(ChannelRefusal::TooManyMembers);
         }
         let sequence = if let Start::Sequence(sequence) = start {
             Some(sequence)
@@ -239,7 +239,7 @@ impl Edit<'_> {
             return Ok(ChannelOutcome::Done);
         }
         if self.groups.by_name.len() >= GROUPS_MAX {
-            return Err(Refusal::TooManyMembers);
+            return Err(ChannelRefusal::TooManyMembers);
         }
         self.ensure_group(name, Start::Sequence(sequence), None)
     }
@@ -256,7 +256,7 @@ impl Edit<'_> {
                 .filter(|(_, group)| group.members.is_empty());
             let oldest = unused
                 .min_by_key(|(_, group)| group.left_at_ms)
-                .ok_or(Refusal::TooManyMembers)?
+                .ok_or(ChannelRefusal::TooManyMembers)?
                 .0
                 .clone();
             self.groups.by_name.remove(&oldest);
@@ -310,9 +310,12 @@ impl Edit<'_> {
             .groups
             .by_name
             .get_mut(name)
-            .ok_or(Refusal::UnknownHolder)?;
+            .ok_or(ChannelRefusal::UnknownHolder)?;
         let members = group.members.len() as u64;
-        let member = group.members.get_mut(&id).ok_or(Refusal::UnknownHolder)?;
+        let member = group
+            .members
+            .get_mut(&id)
+            .ok_or(ChannelRefusal::UnknownHolder)?;
         self.dirty
             .mark(ChannelRecord::Group(self.id, name.clone()).into());
         member.unconfirmed.confirm(confirmed.min(received));

@@ -11,7 +11,7 @@ use bytestring::ByteString;
 use serde::{Deserialize, Serialize};
 
 use super::apply::Applied;
-use super::command::{ChannelOutcome, HolderId, Refusal, Start};
+use super::command::{ChannelOutcome, ChannelRefusal, HolderId, Start};
 use super::message::Traffic;
 use super::table::{Channel, Edit};
 
@@ -87,7 +87,7 @@ impl Group {
 impl Edit<'_> {
     pub(super) fn join(&mut self, name: &ByteString, member: HolderId, start: Start) -> Applied {
         if self.head.groups.values().map(Group::len).sum::<usize>() >= MEMBERS_MAX {
-            return Err(Refusal::TooManyMembers);
+            return Err(ChannelRefusal::TooManyMembers);
         }
         let next_sequence = self.log.position(self.head, start, self.now_ms);
         let group = self
@@ -115,7 +115,7 @@ impl Edit<'_> {
             .head
             .groups
             .remove_entry(name)
-            .ok_or(Refusal::UnknownHolder)?;
+            .ok_or(ChannelRefusal::UnknownHolder)?;
         let claimed = group.members.get(&member).cloned().map(|claim| {
             let kept = claim.filter(|claim| Some(claim.start) != done);
             let claim = if kept.is_none() && wants_more {
@@ -129,7 +129,7 @@ impl Edit<'_> {
         self.head.groups.insert(name, group);
         Ok(ChannelOutcome::Claimed {
             channel: self.id,
-            sequences: claimed.ok_or(Refusal::UnknownHolder)?,
+            sequences: claimed.ok_or(ChannelRefusal::UnknownHolder)?,
         })
     }
 

@@ -33,7 +33,7 @@ mod unconfirmed;
 
 pub use backup::{BackupChannel, BackupMessage, Exported, Exporter};
 pub use command::{
-    Capacity, ChannelCommand, ChannelOutcome, HolderId, ReceiveCommand, Refusal, Retention,
+    Capacity, ChannelCommand, ChannelOutcome, ChannelRefusal, HolderId, ReceiveCommand, Retention,
     Settlement, Start,
 };
 pub use group::{GroupTurn, MEMBERS_MAX};

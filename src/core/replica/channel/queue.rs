@@ -7,7 +7,9 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::apply::Applied;
-use super::command::{Capacity, ChannelOutcome, HolderId, ReceiveCommand, Refusal, Settlement};
+use super::command::{
+    Capacity, ChannelOutcome, ChannelRefusal, HolderId, ReceiveCommand, Settlement,
+};
 use super::maintenance::STEP_MESSAGES;
 use super::message::{Content, Header, StoredMessage, Traffic};
 use super::record::Place;
@@ -119,11 +121,11 @@ impl Lease {
 
 impl Queue {
     /// An empty queue takes one message of any size.
-    pub(crate) fn check_room(&self, capacity: Capacity, bytes: u64) -> Result<(), Refusal> {
+    pub(crate) fn check_room(&self, capacity: Capacity, bytes: u64) -> Result<(), ChannelRefusal> {
         let is_full = (capacity.messages > 0 && self.messages >= capacity.messages)
             || (capacity.bytes > 0 && self.messages > 0 && self.bytes + bytes > capacity.bytes);
         if is_full {
-            Err(Refusal::QueueFull)
+            Err(ChannelRefusal::QueueFull)
         } else {
             Ok(())
         }
@@ -180,11 +182,11 @@ impl Queue {
         Some(lease)
     }
 
-    pub(crate) fn lease_of(&self, id: HolderId, owner: u64) -> Result<&Lease, Refusal> {
+    pub(crate) fn lease_of(&self, id: HolderId, owner: u64) -> Result<&Lease, ChannelRefusal> {
         self.leases
             .get(&id)
             .filter(|lease| lease.terms.owner == owner)
-            .ok_or(Refusal::UnknownHolder)
+            .ok_or(ChannelRefusal::UnknownHolder)
     }
 
     /// Makes the leases of ended holders due, and rebuilds the deadlines.
@@ -276,7 +278,7 @@ impl Edit<'_> {
 
     pub(super) fn receive(&mut self, command: &ReceiveCommand) -> Applied {
         if self.queue.leases.contains_key(&command.lease) {
-            return Err(Refusal::Stale);
+            return Err(ChannelRefusal::Stale);
         }
         let terms = LeaseTerms {
             owner: command.owner,
@@ -341,9 +343,12 @@ impl Edit<'_> {
             .flatten()
             .find(|sequence| lease.position(**sequence).is_none())
         {
-            return Err(Refusal::UnknownSequence(*unknown));
+            return Err(ChannelRefusal::UnknownSequence(*unknown));
         }
-        let mut lease = self.queue.take_lease(id).ok_or(Refusal::UnknownHolder)?;
+        let mut lease = self
+            .queue
+            .take_lease(id)
+            .ok_or(ChannelRefusal::UnknownHolder)?;
         match sequences {
             Some(sequences) => {
                 for sequence in sequences {
@@ -410,7 +415,10 @@ impl Edit<'_> {
 
     pub(super) fn extend(&mut self, id: HolderId, owner: u64, visibility_ms: u64) -> Applied {
         self.queue.lease_of(id, owner)?;
-        let mut lease = self.queue.take_lease(id).ok_or(Refusal::UnknownHolder)?;
+        let mut lease = self
+            .queue
+            .take_lease(id)
+            .ok_or(ChannelRefusal::UnknownHolder)?;
         lease.terms.ends_at_ms = self.after(visibility_ms);
         for entry in &mut lease.entries {
             self.write_progress(entry, Place::Leased(id, lease.terms));

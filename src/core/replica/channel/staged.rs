@@ -11,7 +11,7 @@ use bytestring::ByteString;
 use serde::{Deserialize, Serialize};
 
 use super::apply::Applied;
-use super::command::{ChannelOutcome, Refusal, Retention};
+use super::command::{ChannelOutcome, ChannelRefusal, Retention};
 use super::key::{ChannelKey, Pattern};
 use super::log::PAGE_BYTES;
 use super::maintenance::STEP_MESSAGES;
@@ -96,13 +96,13 @@ impl ChannelUpdate<'_> {
             .sessions
             .table
             .current_mut(client, on)
-            .ok_or(Refusal::UnknownHolder)?;
+            .ok_or(ChannelRefusal::UnknownHolder)?;
         // [MQTT-4.3.3-10]
         if session.received.contains(&id.get()) {
-            return Err(Refusal::Stale);
+            return Err(ChannelRefusal::Stale);
         }
         if message.is_some() && self.channels.staged.bytes >= STAGED_BYTES_MAX * self.limit_factor {
-            return Err(Refusal::QueueFull);
+            return Err(ChannelRefusal::QueueFull);
         }
         session.add_received(id.get(), &mut self.sessions.footprint);
         self.dirty
@@ -139,7 +139,7 @@ impl ChannelUpdate<'_> {
             Pattern::Queues => {
                 Ok(edit.send(Header::queued(edit.now_ms, delivery.clone()), content))
             }
-            Pattern::Events | Pattern::Commands | Pattern::Queries => Err(Refusal::NotFound),
+            Pattern::Events | Pattern::Commands | Pattern::Queries => Err(ChannelRefusal::NotFound),
         })
     }
 

@@ -6,7 +6,7 @@ use std::ops::Range;
 use bytestring::ByteString;
 use serde::{Deserialize, Serialize};
 
-use super::command::{HolderId, Refusal, Retention};
+use super::command::{ChannelRefusal, HolderId, Retention};
 use super::durable_group::DurableGroups;
 use super::group::Group;
 use super::key::{ChannelKey, Pattern};
@@ -224,13 +224,13 @@ impl ChannelUpdate<'_> {
         &mut self,
         key: ChannelKey,
         channels_max: u32,
-    ) -> Result<ChannelId, Refusal> {
+    ) -> Result<ChannelId, ChannelRefusal> {
         let table = &mut self.channels;
         if let Some(id) = table.by_key.get(&key) {
             return Ok(*id);
         }
         if table.counts[key.pattern as usize] >= channels_max {
-            return Err(Refusal::TooManyChannels);
+            return Err(ChannelRefusal::TooManyChannels);
         }
         table.registry.last_channel += 1;
         let id = table.registry.last_channel;
@@ -259,8 +259,12 @@ impl ChannelUpdate<'_> {
     }
 
     /// Frees the channel's name at once. Its messages are removed in steps.
-    pub(super) fn delete_channel(&mut self, key: &ChannelKey) -> Result<(), Refusal> {
-        let id = self.channels.by_key.remove(key).ok_or(Refusal::NotFound)?;
+    pub(super) fn delete_channel(&mut self, key: &ChannelKey) -> Result<(), ChannelRefusal> {
+        let id = self
+            .channels
+            .by_key
+            .remove(key)
+            .ok_or(ChannelRefusal::NotFound)?;
         self.channels.counts[key.pattern as usize] -= 1;
         self.edit_channel(id, |edit| {
             edit.head.is_deleted = true;
@@ -274,7 +278,7 @@ impl ChannelUpdate<'_> {
         &mut self,
         id: ChannelId,
         change: impl FnOnce(&mut Edit<'_>) -> R,
-    ) -> Result<R, Refusal> {
+    ) -> Result<R, ChannelRefusal> {
         let ChannelTable {
             registry,
             by_id,
@@ -289,7 +293,7 @@ impl ChannelUpdate<'_> {
             queue,
             groups,
             ..
-        } = &mut **by_id.get_mut(&id).ok_or(Refusal::NotFound)?;
+        } = &mut **by_id.get_mut(&id).ok_or(ChannelRefusal::NotFound)?;
         if head.key.pattern.is_stored() {
             changed.entry(id).or_insert_with(|| head.key.clone());
         }

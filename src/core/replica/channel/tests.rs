@@ -270,7 +270,7 @@ fn a_leased_message_goes_to_no_other_receiver() {
     assert_eq!(rig.receive(3, 5, 0).1, [""; 0]);
     assert_eq!(
         rig.settle(first, Some(&[2, 3]), Settlement::Ack),
-        ChannelOutcome::Refused(Refusal::UnknownSequence(3))
+        ChannelOutcome::Refused(ChannelRefusal::UnknownSequence(3))
     );
     let foreign = ChannelCommand::Settle {
         channel: rig.id(),
@@ -281,7 +281,7 @@ fn a_leased_message_goes_to_no_other_receiver() {
     };
     assert_eq!(
         rig.run(foreign),
-        ChannelOutcome::Refused(Refusal::UnknownHolder)
+        ChannelOutcome::Refused(ChannelRefusal::UnknownHolder)
     );
     assert_eq!(
         rig.settle(first, Some(&[2]), Settlement::Ack),
@@ -293,7 +293,7 @@ fn a_leased_message_goes_to_no_other_receiver() {
     );
     assert_eq!(
         rig.settle(first, None, Settlement::Return),
-        ChannelOutcome::Refused(Refusal::UnknownHolder)
+        ChannelOutcome::Refused(ChannelRefusal::UnknownHolder)
     );
     assert_eq!(
         rig.bench
@@ -454,7 +454,7 @@ fn after_its_last_delivery_a_message_is_moved_once_or_dropped() {
     );
     assert_eq!(
         rig.run(ChannelCommand::Accept(accept)),
-        ChannelOutcome::Refused(Refusal::Stale)
+        ChannelOutcome::Refused(ChannelRefusal::Stale)
     );
     rig.move_transfers();
     let dead = rig
@@ -508,15 +508,15 @@ fn limits_refuse_messages_and_channels() {
     );
     assert_eq!(
         rig.run(send("q", 1, 0)),
-        ChannelOutcome::Refused(Refusal::QueueFull)
+        ChannelOutcome::Refused(ChannelRefusal::QueueFull)
     );
     assert_eq!(
         rig.run(send("q", 0, 30)),
-        ChannelOutcome::Refused(Refusal::QueueFull)
+        ChannelOutcome::Refused(ChannelRefusal::QueueFull)
     );
     assert_eq!(
         rig.run(send("other", 0, 0)),
-        ChannelOutcome::Refused(Refusal::TooManyChannels)
+        ChannelOutcome::Refused(ChannelRefusal::TooManyChannels)
     );
     assert_eq!(
         rig.run(ChannelCommand::Create {

@@ -13,7 +13,7 @@ use bytestring::ByteString;
 use serde::{Deserialize, Serialize};
 
 use super::apply::Applied;
-use super::command::Refusal;
+use super::command::ChannelRefusal;
 use super::key::{ChannelKey, Pattern};
 use super::log::PAGE_BYTES;
 use super::maintenance::STEP_MESSAGES;
@@ -164,7 +164,7 @@ impl ChannelUpdate<'_> {
         source: ShardId,
         after: u64,
         number: u64,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), ChannelRefusal> {
         if after
             != self
                 .channels
@@ -175,7 +175,7 @@ impl ChannelUpdate<'_> {
                 .unwrap_or(0)
             || number <= after
         {
-            return Err(Refusal::Stale);
+            return Err(ChannelRefusal::Stale);
         }
         self.channels.registry.accepted.insert(source, number);
         self.dirty.mark(ChannelRecord::Registry.into());

@@ -14,7 +14,7 @@ use crate::replica::retained::UnconfirmedValue;
 use crate::replica::retained::cursor::RetainedPage;
 use crate::replica::since;
 use crate::signal::namespace::Annotation;
-use crate::signal::refused_delivery::Refusal;
+use crate::signal::refused_delivery::DeliveryRefusal;
 use crate::signal::shortage::Shortage;
 
 /// Submit it with `into()`. The outcome is `Done` unless a variant names another. The order of
@@ -146,7 +146,7 @@ pub enum Extension {
         connection: ConnectionRef,
         group: Option<GroupId>,
         seq: u64,
-        refusal: Refusal,
+        refusal: DeliveryRefusal,
     },
     /// Makes the submitter the node that uploads a retained payload (see `retained::copies`).
     /// Outcome: `Stale` if the shard has the copy, or another claim is in effect.

@@ -1,7 +1,7 @@
 //! The errors of operations on channels. The numbered texts are KubeMQ's, and must not change.
 
 use troupemq_cluster::SubmitError;
-use troupemq_core::replica::channel::{MEMBERS_MAX, Refusal};
+use troupemq_core::replica::channel::{ChannelRefusal, MEMBERS_MAX};
 use troupemq_mqtt::ReasonCode;
 
 use super::name::NAME_BYTES_MAX;
@@ -141,15 +141,15 @@ impl ChannelError {
         }
     }
 
-    pub(super) fn of_refusal(refusal: Refusal, channels_max: u32) -> Self {
+    pub(super) fn of_refusal(refusal: ChannelRefusal, channels_max: u32) -> Self {
         match refusal {
-            Refusal::NotFound => Self::NotFound,
-            Refusal::TooManyChannels => Self::TooManyChannels(channels_max),
-            Refusal::TooManyMembers => Self::TooManyMembers,
-            Refusal::QueueFull => Self::QueueFull,
-            Refusal::UnknownHolder => Self::UnknownTransaction,
-            Refusal::UnknownSequence(sequence) => Self::UnknownSequence(sequence),
-            Refusal::Stale => Self::Unavailable,
+            ChannelRefusal::NotFound => Self::NotFound,
+            ChannelRefusal::TooManyChannels => Self::TooManyChannels(channels_max),
+            ChannelRefusal::TooManyMembers => Self::TooManyMembers,
+            ChannelRefusal::QueueFull => Self::QueueFull,
+            ChannelRefusal::UnknownHolder => Self::UnknownTransaction,
+            ChannelRefusal::UnknownSequence(sequence) => Self::UnknownSequence(sequence),
+            ChannelRefusal::Stale => Self::Unavailable,
         }
     }
 }
@@ -179,16 +179,20 @@ mod tests {
             (ChannelError::TooManyWaiting(1), 0x97, false),
             (ChannelError::StorageFull("disk"), 0x97, false),
             (
-                ChannelError::of_refusal(Refusal::TooManyChannels, 1),
+                ChannelError::of_refusal(ChannelRefusal::TooManyChannels, 1),
                 0x97,
                 false,
             ),
             (
-                ChannelError::of_refusal(Refusal::TooManyMembers, 1),
+                ChannelError::of_refusal(ChannelRefusal::TooManyMembers, 1),
                 0x97,
                 false,
             ),
-            (ChannelError::of_refusal(Refusal::QueueFull, 1), 0x97, false),
+            (
+                ChannelError::of_refusal(ChannelRefusal::QueueFull, 1),
+                0x97,
+                false,
+            ),
             (ChannelError::from(SubmitError::Unavailable), 0x80, true),
             (ChannelError::from(SubmitError::Overloaded), 0x80, true),
             (ChannelError::from(SubmitError::Unknown), 0x80, true),

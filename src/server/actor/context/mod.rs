@@ -75,7 +75,6 @@ use prevented::Prevented;
 use resources::Resources;
 use state::{Groups, PendingTakeovers};
 
-
 /// Settings for the actors.
 #[derive(Debug, Clone)]
 pub struct NodeSettings {

@@ -19,7 +19,6 @@ use crate::replica::ShardId;
 
 use super::ServerContext;
 
-
 /// This node's dispatchers, by group.
 #[derive(Default)]
 pub struct Groups {

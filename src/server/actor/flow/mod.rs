@@ -23,4 +23,3 @@ pub(crate) mod receiver_window;
 pub(crate) mod send_ahead;
 pub(crate) mod tenant_pending;
 pub mod throttle;
-

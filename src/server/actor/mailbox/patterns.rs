@@ -15,7 +15,7 @@ use crate::mqtt::packet::PacketId;
 use crate::mqtt::{Delivery, GroupId, Message, QoS, ReasonCode, Source, SubscriptionIds};
 use crate::replica::ConnectionRef;
 use crate::session::SessionSettings;
-use crate::session::kubemq::{Grammar, Pattern, Refusal, Subscribed};
+use crate::session::kubemq::{Grammar, GrammarRefusal, Pattern, Subscribed};
 use crate::signal::ConnectionFacts;
 
 use super::messages::{ClientItem, ClientMailbox};
@@ -140,11 +140,11 @@ pub enum Note<'a> {
     },
     PublishRefused {
         topic: &'a str,
-        refusal: Refusal,
+        refusal: GrammarRefusal,
     },
     SubscribeRefused {
         filter: &'a str,
-        refusal: Refusal,
+        refusal: GrammarRefusal,
     },
 }
 

@@ -43,7 +43,7 @@ pub(crate) struct Request<'a> {
 pub(crate) enum Admission<'a> {
     Accept(Reservations<'a>),
     Wait(Wait),
-    Refuse(Refusal),
+    Refuse(AdmissionRefusal),
 }
 
 /// What an accepted message holds until it is stored. Only `admit` creates it.
@@ -152,7 +152,7 @@ enum Storage {
 
 /// Why a message is not routed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Refusal {
+pub(crate) enum AdmissionRefusal {
     StoredBytes,
     /// A queue with the strategy `reject` is full.
     QueueFull,
@@ -166,7 +166,7 @@ pub(crate) enum Refusal {
     NoCluster,
 }
 
-impl Refusal {
+impl AdmissionRefusal {
     pub(crate) fn is_for_memory(self) -> bool {
         self.shortage() == Some(Shortage::Memory)
     }
@@ -196,7 +196,7 @@ pub(crate) fn admit<'a>(
     request: Request<'_>,
 ) -> Admission<'a> {
     let Some(cluster) = node.cluster() else {
-        return Admission::Refuse(Refusal::NoCluster);
+        return Admission::Refuse(AdmissionRefusal::NoCluster);
     };
     let mut permit = match transit::permit(node, message, matches, request) {
         Ok(permit) => permit,
@@ -216,7 +216,7 @@ pub(crate) fn admit<'a>(
     let is_overrun = permit.as_ref().is_some_and(|permit| permit.is_overrun);
     let reserved = if is_overrun && node.resources().memory_mark != MemoryMark::Off {
         node.metrics.memory.refusals_total.inc();
-        Err(Refusal::QueueMemory)
+        Err(AdmissionRefusal::QueueMemory)
     } else {
         reserve(node, cluster, message, matches, request, &mut early_drops)
     };
@@ -272,17 +272,23 @@ fn is_resend(node: &ServerContext, cluster: &Cluster, request: Request<'_>) -> b
 }
 
 /// What a message that exceeds a limit is accepted without, or `None` if it is refused.
-fn storage_to_omit(limit: Refusal, message: &Message, request: Request<'_>) -> Option<Storage> {
+fn storage_to_omit(
+    limit: AdmissionRefusal,
+    message: &Message,
+    request: Request<'_>,
+) -> Option<Storage> {
     match limit {
-        Refusal::RetainedLimit | Refusal::RetainedMemory if !request.can_reject => {
+        AdmissionRefusal::RetainedLimit | AdmissionRefusal::RetainedMemory
+            if !request.can_reject =>
+        {
             Some(Storage::Retention)
         }
-        Refusal::DiskReserve | Refusal::QueueMemory
+        AdmissionRefusal::DiskReserve | AdmissionRefusal::QueueMemory
             if message.qos == QoS::AtMostOnce || message.publisher().is_none() =>
         {
             Some(Storage::Queues)
         }
-        Refusal::StoredBytes if message.publisher().is_none() => Some(Storage::Queues),
+        AdmissionRefusal::StoredBytes if message.publisher().is_none() => Some(Storage::Queues),
         _ => None,
     }
 }
@@ -318,7 +324,7 @@ fn accept_without_queues<'a>(
     cluster: &'a Cluster,
     message: &Arc<Message>,
     matches: &Matches,
-    limit: Refusal,
+    limit: AdmissionRefusal,
 ) -> Admission<'a> {
     count_refusal(node, limit);
     report_not_queued(node, message, matches);
@@ -333,7 +339,7 @@ fn accept_without_queues<'a>(
     ))
 }
 
-fn raise_not_retained(node: &ServerContext, message: &Arc<Message>, limit: Refusal) {
+fn raise_not_retained(node: &ServerContext, message: &Arc<Message>, limit: AdmissionRefusal) {
     let marked = limit.shortage().map(|shortage| shortage.mark(message));
     limits::raise_not_retained(node, marked.as_ref().unwrap_or(message));
 }
@@ -343,7 +349,7 @@ fn refuse(
     message: &Arc<Message>,
     matches: &Matches,
     request: Request<'_>,
-    refusal: Refusal,
+    refusal: AdmissionRefusal,
 ) -> Admission<'static> {
     count_refusal(node, refusal);
     // Such a publisher does not learn of the refusal, and does not send the message again.
@@ -354,18 +360,18 @@ fn refuse(
     Admission::Refuse(refusal)
 }
 
-fn count_refusal(node: &ServerContext, refusal: Refusal) {
-    if refusal == Refusal::StoredBytes || refusal.shortage().is_some() {
+fn count_refusal(node: &ServerContext, refusal: AdmissionRefusal) {
+    if refusal == AdmissionRefusal::StoredBytes || refusal.shortage().is_some() {
         node.limits.excess.note_refusal();
     }
     match refusal {
-        Refusal::StoredBytes => node.metrics.vitals.stored_limit_refusals_total.inc(),
-        Refusal::QueueFull => node.metrics.vitals.queue_full_refusals_total.inc(),
-        Refusal::DiskReserve => node.metrics.disk.refused_messages_total.inc(),
-        Refusal::RetainedLimit
-        | Refusal::QueueMemory
-        | Refusal::RetainedMemory
-        | Refusal::NoCluster => {}
+        AdmissionRefusal::StoredBytes => node.metrics.vitals.stored_limit_refusals_total.inc(),
+        AdmissionRefusal::QueueFull => node.metrics.vitals.queue_full_refusals_total.inc(),
+        AdmissionRefusal::DiskReserve => node.metrics.disk.refused_messages_total.inc(),
+        AdmissionRefusal::RetainedLimit
+        | AdmissionRefusal::QueueMemory
+        | AdmissionRefusal::RetainedMemory
+        | AdmissionRefusal::NoCluster => {}
     }
 }
 
@@ -390,7 +396,7 @@ fn reserve<'a>(
     matches: &Matches,
     request: Request<'_>,
     early_drops: &mut EarlyDrops,
-) -> Result<Reservations<'a>, Refusal> {
+) -> Result<Reservations<'a>, AdmissionRefusal> {
     let sessions = (0..)
         .zip(&matches.clients)
         .filter(|(index, found)| is_stored_for(message, found) && !early_drops.has(*index))
@@ -409,7 +415,7 @@ fn reserve<'a>(
     let mut reservations = Reservations::empty(cluster, Outcome::Accept);
     let is_full = queues > 0 && is_from_client && node.exceeds_stored_bytes(message.size_bytes());
     if is_full && !node.has_tenants() {
-        return Err(Refusal::StoredBytes);
+        return Err(AdmissionRefusal::StoredBytes);
     }
     // The shard normally rejects a message after the other receivers got it. But a message in an
     // outbox is acknowledged by then, and a publisher that is disconnected would repeat it for the
@@ -426,7 +432,7 @@ fn reserve<'a>(
                 state.group_would_reject(group, message)
             })
         }) {
-            return Err(Refusal::QueueFull);
+            return Err(AdmissionRefusal::QueueFull);
         }
     }
     // Deleting a retained message frees space, so it may use the disk reserve.
@@ -440,7 +446,7 @@ fn reserve<'a>(
     if queues > 0 || via_outbox || is_stored {
         let tenant = if node.has_tenants() && (is_stored || is_full) {
             match stored_share::reserve(node, cluster, message, matches, queues)? {
-                None if is_full => return Err(Refusal::StoredBytes),
+                None if is_full => return Err(AdmissionRefusal::StoredBytes),
                 charge => charge,
             }
         } else {
@@ -469,7 +475,7 @@ fn reserve<'a>(
         }
         if is_from_client && node.resources().reject_when_full && !without_memory.is_empty() {
             node.metrics.memory.refusals_total.inc();
-            return Err(Refusal::QueueMemory);
+            return Err(AdmissionRefusal::QueueMemory);
         }
         let retention = if is_stored {
             Retention::Stored
@@ -485,18 +491,18 @@ fn reserve<'a>(
             .with_item(retained.flatten())
             .with_entries(queues, entries);
         let mut charge = node.charge(cost).map_err(|lack| match lack {
-            Lack::Disk => Refusal::DiskReserve,
-            Lack::ItemMemory => Refusal::RetainedMemory,
+            Lack::Disk => AdmissionRefusal::DiskReserve,
+            Lack::ItemMemory => AdmissionRefusal::RetainedMemory,
             // A publisher that cannot be told of the limit may still reach its clean subscribers.
-            Lack::MessageMemory if is_retained && queues == 0 => Refusal::RetainedMemory,
-            Lack::MessageMemory => Refusal::QueueMemory,
+            Lack::MessageMemory if is_retained && queues == 0 => AdmissionRefusal::RetainedMemory,
+            Lack::MessageMemory => AdmissionRefusal::QueueMemory,
         })?;
         charge.tenant = tenant;
         reservations.disk = Some(charge);
     }
     if is_retained {
         let Capacity::There(reserved) = limits::reserve(node, cluster, message) else {
-            return Err(Refusal::RetainedLimit);
+            return Err(AdmissionRefusal::RetainedLimit);
         };
         reservations.retained = Some(reserved);
     }
@@ -519,42 +525,54 @@ mod tests {
         let client = || Origin::Client("c".into());
         for (limit, origin, qos, can_reject, expected) in [
             (
-                Refusal::RetainedLimit,
+                AdmissionRefusal::RetainedLimit,
                 client(),
                 QoS::AtLeastOnce,
                 true,
                 None,
             ),
             (
-                Refusal::RetainedLimit,
+                AdmissionRefusal::RetainedLimit,
                 client(),
                 QoS::AtLeastOnce,
                 false,
                 Some(Storage::Retention),
             ),
             (
-                Refusal::DiskReserve,
+                AdmissionRefusal::DiskReserve,
                 client(),
                 QoS::AtLeastOnce,
                 false,
                 None,
             ),
             (
-                Refusal::DiskReserve,
+                AdmissionRefusal::DiskReserve,
                 client(),
                 QoS::AtMostOnce,
                 false,
                 Some(Storage::Queues),
             ),
             (
-                Refusal::DiskReserve,
+                AdmissionRefusal::DiskReserve,
                 Origin::Broker,
                 QoS::AtLeastOnce,
                 false,
                 Some(Storage::Queues),
             ),
-            (Refusal::StoredBytes, client(), QoS::AtMostOnce, false, None),
-            (Refusal::QueueFull, client(), QoS::AtMostOnce, false, None),
+            (
+                AdmissionRefusal::StoredBytes,
+                client(),
+                QoS::AtMostOnce,
+                false,
+                None,
+            ),
+            (
+                AdmissionRefusal::QueueFull,
+                client(),
+                QoS::AtMostOnce,
+                false,
+                None,
+            ),
         ] {
             let message = Message {
                 origin,

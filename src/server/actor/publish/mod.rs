@@ -62,11 +62,10 @@ use crate::replica::{Command, ConnectionRef, NodeId, RoutingOptions, ShardId, Ta
 use crate::routing::{ClientMatch, GroupMatch, Matches, RouteState};
 use crate::signal::{DropReason, Receiver};
 
-use admission::{Admission, Refusal, Request, Reservations, admit};
+use admission::{Admission, AdmissionRefusal, Request, Reservations, admit};
 pub(crate) use readable::Readers;
 pub use readable::matches;
 pub(crate) use routing::Routing;
-
 
 /// Resolves when a message is stored as durably as its QoS requires.
 pub type Stored = Pin<Box<dyn Future<Output = Result<ReasonCode, SubmitError>> + Send>>;
@@ -111,7 +110,7 @@ fn without_waiting(
     let matches = matches(node, message);
     match admit(node, message, &matches, request) {
         Admission::Accept(reservations) => route(&matches, reservations),
-        Admission::Refuse(Refusal::NoCluster) => {
+        Admission::Refuse(AdmissionRefusal::NoCluster) => {
             Published::Stored(Box::pin(std::future::ready(Err(SubmitError::Unavailable))))
         }
         Admission::Refuse(refusal) => Published::Done(refusal.code()),

@@ -34,4 +34,3 @@ pub(crate) use feed::{Page, RetainedFeed, Wanted};
 pub(crate) use source::is_nothing_retained;
 pub(crate) use store::store;
 pub(crate) use watch::{Watch, Watches};
-

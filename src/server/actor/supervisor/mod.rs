@@ -43,7 +43,6 @@ use crate::signal::shortage::Shortage;
 use crate::signal::{DropReason, Dropped, Lifecycle, Receiver, Signal};
 use crate::telemetry::{EventLog, Metrics, RateLimited};
 
-
 /// The log names one receiver whose queue drops messages in each such period.
 const WARNING_PERIOD: Duration = Duration::from_secs(10);
 

@@ -20,4 +20,3 @@ pub(crate) mod ledger;
 mod match_cache;
 pub mod paused_reads;
 pub mod timers;
-

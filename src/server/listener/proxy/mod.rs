@@ -11,7 +11,6 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 pub use header::{Header, ProxyTls};
 use header::{Step, parse};
 
-
 /// The start of a connection.
 #[derive(Debug)]
 pub enum Preamble {

@@ -13,7 +13,7 @@ use crate::replica::queues::QueueStep;
 use crate::replica::records::QueueOwner;
 use crate::replica::state::State;
 use crate::signal::namespace::{Namespace, is_in_namespace};
-use crate::signal::refused_delivery::{REASON, Refusal};
+use crate::signal::refused_delivery::{DeliveryRefusal, REASON};
 use crate::signal::{Dropped, Receiver, RenderedOnce};
 
 impl State {
@@ -25,7 +25,7 @@ impl State {
         (client, connection): (&ByteString, ConnectionRef),
         group: Option<&GroupId>,
         seq: u64,
-        refusal: &Refusal,
+        refusal: &DeliveryRefusal,
     ) {
         let owner = match group {
             Some(group) => QueueOwner::Group(group.clone()),

@@ -427,11 +427,11 @@ fn a_staged_message_is_stored_once_and_in_order_with_other_transfers() {
     );
     assert_eq!(
         rig.stage(connection, 7, "first"),
-        ChannelOutcome::Refused(Refusal::Stale)
+        ChannelOutcome::Refused(ChannelRefusal::Stale)
     );
     assert_eq!(
         rig.stage(on(LEADER, 1, 2), 8, "superseded"),
-        ChannelOutcome::Refused(Refusal::UnknownHolder)
+        ChannelOutcome::Refused(ChannelRefusal::UnknownHolder)
     );
     rig.send_all(&["requeued"]);
     let (lease, _) = rig.receive(1, 1, 0);
@@ -449,7 +449,10 @@ fn a_staged_message_is_stored_once_and_in_order_with_other_transfers() {
                 message,
             });
             rig.run(forward.clone());
-            assert_eq!(rig.run(forward), ChannelOutcome::Refused(Refusal::Stale));
+            assert_eq!(
+                rig.run(forward),
+                ChannelOutcome::Refused(ChannelRefusal::Stale)
+            );
             rig.run(ChannelCommand::Transferred { through: number });
         }
     }

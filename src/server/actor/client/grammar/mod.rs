@@ -25,7 +25,9 @@ use crate::actor::mailbox::patterns::{
 use crate::actor::memory::buffers::byte_budget::BufferCharge;
 use crate::auth::Principal;
 use crate::mqtt::{Message, Packet, PublishRefusal, QoS, ReasonCode, UserProperties};
-use crate::session::kubemq::{Destination, Pattern, Refusal, Subscriptions, WILL_PREFIX, channel};
+use crate::session::kubemq::{
+    Destination, GrammarRefusal, Pattern, Subscriptions, WILL_PREFIX, channel,
+};
 use crate::session::{Effect, Registration, Stage, Ticket};
 
 use super::Client;
@@ -223,7 +225,7 @@ impl Client {
                 (pattern, topic)
             }
             Ok(Destination::Channel(..)) => {
-                return self.refuse_publish(ticket, &message, Refusal::NotAuthorized);
+                return self.refuse_publish(ticket, &message, GrammarRefusal::NotAuthorized);
             }
             Ok(Destination::Reply) => {
                 if let Some(exchange) = self.exchange(receive) {
@@ -301,17 +303,19 @@ impl Client {
         self.inbound.remove_storing(bytes);
     }
 
-    fn refuse_publish(&mut self, ticket: Ticket, message: &Message, refusal: Refusal) {
+    fn refuse_publish(&mut self, ticket: Ticket, message: &Message, refusal: GrammarRefusal) {
         self.note(Note::PublishRefused {
             topic: &message.topic,
             refusal,
         });
-        if refusal == Refusal::NotAuthorized {
+        if refusal == GrammarRefusal::NotAuthorized {
             self.note_denial(true, &message.topic, message.qos);
         }
         let code = refusal.publish_code();
         self.count_refusal(match refusal {
-            Refusal::RpcNeedsV5 | Refusal::ResponseTopic => PublishRefusal::TopicInvalid,
+            GrammarRefusal::RpcNeedsV5 | GrammarRefusal::ResponseTopic => {
+                PublishRefusal::TopicInvalid
+            }
             _ => PublishRefusal::of(code),
         });
         // As in KubeMQ, an MQTT 3 client gets a plain acknowledgement. These refusals are final, so

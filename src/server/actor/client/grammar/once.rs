@@ -9,7 +9,7 @@ use crate::actor::client::Client;
 use crate::actor::mailbox::patterns::Exchange;
 use crate::mqtt::packet::PacketId;
 use crate::mqtt::{Message, ReasonCode};
-use crate::replica::channel::{ChannelCommand, ChannelOutcome, DurableCommand, Refusal};
+use crate::replica::channel::{ChannelCommand, ChannelOutcome, DurableCommand, GrammarRefusal};
 use crate::replica::{Command, Outcome};
 use crate::session::Ticket;
 use crate::session::kubemq::Pattern;
@@ -81,7 +81,10 @@ impl Client {
                     client.answer_once(ticket, ReasonCode::Success);
                     client.deliver_reply(&message);
                 }
-                (Ok(Outcome::Channel(ChannelOutcome::Refused(Refusal::UnknownHolder))), _) => {} // `Close` will follow
+                (
+                    Ok(Outcome::Channel(ChannelOutcome::Refused(GrammarRefusal::UnknownHolder))),
+                    _,
+                ) => {} // `Close` will follow
                 _ => client.answer_once(ticket, ReasonCode::ServerBusy),
             }
             client.run_effects(ctx);

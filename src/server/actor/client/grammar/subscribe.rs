@@ -13,7 +13,7 @@ use crate::mqtt::{ReasonCode, SubscriptionFilter};
 use crate::replica::command::SubscriptionRecord;
 use crate::replica::event::Outcome;
 use crate::replica::{Command, State};
-use crate::session::kubemq::{Pattern, Refusal, Subscribed, Subscriptions, channel};
+use crate::session::kubemq::{GrammarRefusal, Pattern, Subscribed, Subscriptions, channel};
 use crate::session::{Subscription, Ticket};
 
 impl Client {
@@ -100,10 +100,10 @@ impl Client {
         );
     }
 
-    fn check_filter(&mut self, request: &Subscription) -> Result<Subscribed, Refusal> {
+    fn check_filter(&mut self, request: &Subscription) -> Result<Subscribed, GrammarRefusal> {
         let (Some(grammar), Some(identity)) = (self.machine.kubemq_grammar(), &self.identity)
         else {
-            return Err(Refusal::NotAuthorized);
+            return Err(GrammarRefusal::NotAuthorized);
         };
         let options = (request.options, request.identifier);
         let facts = &identity.facts;
@@ -118,7 +118,7 @@ impl Client {
         }
         if !subscribed.is_allowed(&self.principal) {
             self.note_denial(false, &request.filter.filter, request.options.qos);
-            return Err(Refusal::NotAuthorized);
+            return Err(GrammarRefusal::NotAuthorized);
         }
         let max = self
             .patterns()
@@ -136,13 +136,13 @@ impl Client {
             .is_some_and(|state| is_full(&state.subscriptions))
         {
             self.note_too_many_subscriptions();
-            return Err(Refusal::TooManySubscriptions);
+            return Err(GrammarRefusal::TooManySubscriptions);
         }
         let is_new = self
             .grammar_state()
             .is_some_and(|state| state.subscriptions.get(&subscribed.written).is_none());
         if is_new && self.reserve_subscriptions([request], weight).is_none() {
-            return Err(Refusal::TooManySubscriptions);
+            return Err(GrammarRefusal::TooManySubscriptions);
         }
         Ok(subscribed)
     }
@@ -309,7 +309,7 @@ impl Client {
         for filter in &forbidden {
             state.connection.note(Note::SubscribeRefused {
                 filter,
-                refusal: Refusal::NotAuthorized,
+                refusal: GrammarRefusal::NotAuthorized,
             });
         }
         self.remove_subscriptions(&forbidden);

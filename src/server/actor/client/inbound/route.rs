@@ -11,7 +11,7 @@ use crate::actor::flow::receiver_window::{ReceiverKey, Wait};
 use crate::actor::mailbox::clock;
 use crate::actor::memory::buffers::byte_budget::BufferCharge;
 use crate::actor::order::retain_first::{self, Sender};
-use crate::actor::publish::admission::{Admission, Refusal, Request, admit};
+use crate::actor::publish::admission::{Admission, AdmissionRefusal, Request, admit};
 use crate::actor::publish::backpressure::Offer;
 use crate::actor::publish::run::{Joining, Run};
 use crate::actor::publish::{self, Published, Routing, sparkplug};
@@ -156,7 +156,7 @@ impl Client {
                 )
             }
             (Admission::Wait(wait), _) => return Some(wait),
-            (Admission::Refuse(refusal @ Refusal::RetainedLimit), _) => {
+            (Admission::Refuse(refusal @ AdmissionRefusal::RetainedLimit), _) => {
                 self.count_refusal(PublishRefusal::RetainedLimit);
                 self.machine.set_memory_full(false);
                 self.machine

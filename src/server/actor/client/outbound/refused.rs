@@ -17,7 +17,7 @@ use crate::mqtt::{Delivery, GroupId, Message, Origin, QoS, Source, SubscriptionI
 use crate::replica::command::QueueStep;
 use crate::replica::{Command, Extension, marked_without_content};
 use crate::session::{AckOutcome, KeptMemory, RefusedDelivery};
-use crate::signal::refused_delivery::{REASON, Refusal};
+use crate::signal::refused_delivery::{DeliveryRefusal, REASON};
 
 /// The topic in the report of a message that was not kept.
 const UNKNOWN_TOPIC: &str = "troupemq-unknown";
@@ -99,7 +99,12 @@ impl Client {
         }
     }
 
-    fn drop_command(&self, group: Option<&GroupId>, seq: u64, refusal: Refusal) -> Option<Command> {
+    fn drop_command(
+        &self,
+        group: Option<&GroupId>,
+        seq: u64,
+        refusal: DeliveryRefusal,
+    ) -> Option<Command> {
         Some(Command::from(Extension::DropRefused {
             client: self.identity.as_ref()?.client().clone(),
             connection: self.connection,

@@ -15,7 +15,6 @@ use crate::replica::retained_cursor::{RetainedCursor, RetainedPage};
 use crate::replica::{ConnectionRef, ShardId, State};
 use crate::session::{Subscription, Ticket};
 
-
 impl Client {
     /// Call this before a SUBSCRIBE is submitted, and pass the result to `subscribed`.
     pub(super) fn watch_retained(

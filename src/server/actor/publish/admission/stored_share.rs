@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use troupemq_core::tenant::{self, Usage, may_take};
 
-use super::Refusal;
+use super::AdmissionRefusal;
 use crate::actor::context::ServerContext;
 use crate::actor::context::tenant_shares::{self, pending_elsewhere};
 use crate::actor::flow::tenant_pending::TenantCharge;
@@ -26,7 +26,7 @@ pub(super) fn reserve(
     message: &Message,
     matches: &Matches,
     queues: u64,
-) -> Result<Option<Box<TenantCharge>>, Refusal> {
+) -> Result<Option<Box<TenantCharge>>, AdmissionRefusal> {
     // A shard stores a payload once. Of the retained ones, only those that are large count.
     let is_large_retained = message.retain && message.payload.len() > INLINE_BYTES_MAX;
     let copies = queues.min(u64::from(cluster.shards())) + u64::from(is_large_retained);
@@ -82,7 +82,7 @@ fn charge(
     tenant: &str,
     wanted: u64,
     uncounted: u64,
-) -> Result<Box<TenantCharge>, Refusal> {
+) -> Result<Box<TenantCharge>, AdmissionRefusal> {
     let (charge, pending) = node
         .limits
         .tenant_pending
@@ -100,11 +100,11 @@ fn charge(
         && held() + pending + wanted > GUARANTEED_BYTES
     {
         tenant_shares::warn_share_used(tenant, "resources/stored-max-bytes");
-        return Err(Refusal::StoredBytes);
+        return Err(AdmissionRefusal::StoredBytes);
     }
     if node.disk.free_bytes().is_some_and(is_short) {
         tenant_shares::warn_share_used(tenant, "disk space");
-        return Err(Refusal::DiskReserve);
+        return Err(AdmissionRefusal::DiskReserve);
     }
     Ok(charge)
 }
