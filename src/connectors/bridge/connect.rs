@@ -9,8 +9,8 @@ use bytes::{Bytes, BytesMut};
 use tokio::io::AsyncReadExt;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::pki_types::ServerName;
-use troupemq_client::websocket::{Options, Uri, WebSocket};
-use troupemq_client::{Peer, Stream, Tls, dial};
+use troupemq_dial::websocket::{Options, Uri, WebSocket};
+use troupemq_dial::{Peer, Stream, Tls, dial};
 use troupemq_mqtt::packet::{Connack, Connect, ConnectProperties, Will, WillProperties};
 use troupemq_mqtt::{Packet, ProtocolVersion, QoS, ReasonCode, codec};
 

@@ -8,8 +8,8 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-pub(crate) use troupemq_client::Stream;
-use troupemq_client::{DialError, Peer, Tls, dial};
+pub(crate) use troupemq_dial::Stream;
+use troupemq_dial::{DialError, Peer, Tls, dial};
 
 pub(crate) use endpoint::Endpoint;
 pub(crate) use websocket::{accept as accept_websocket, connect as connect_websocket};

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use tokio::net::TcpStream;
 use tokio_rustls::rustls::{CertificateError, Error, KeyLogFile};
 use tokio_rustls::{TlsAcceptor, TlsStream};
-use troupemq_client::Tls;
 use troupemq_config::tls::pem::{self, Trust};
+use troupemq_dial::Tls;
 
 use super::{Dialer, Endpoint, Stream, with_advice};
 

@@ -3,7 +3,7 @@
 use std::io;
 
 use tokio_tungstenite::tungstenite::handshake::server::{Request, Response};
-use troupemq_client::websocket::{Error, Options, Uri, WebSocket, io_error};
+use troupemq_dial::websocket::{Error, Options, Uri, WebSocket, io_error};
 
 use super::{Endpoint, Stream, with_advice, within_timeout};
 

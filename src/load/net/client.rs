@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use tokio::time::timeout;
-use troupemq_client::{DialError, Peer, Stream, dial};
+use troupemq_dial::{DialError, Peer, Stream, dial};
 
 use super::inbox::Inbox;
 use super::target::{Server, Target};

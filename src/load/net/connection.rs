@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use troupemq_client::Stream;
+use troupemq_dial::Stream;
 
 use super::client::Client;
 use super::inbox::Inbox;

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use troupemq_client::Stream;
+use troupemq_dial::Stream;
 
 use crate::failure::Failure;
 use crate::mqtt::codec::{self, Frame, MAX_PACKET_SIZE};

@@ -105,9 +105,9 @@ impl Tls {
         &self,
         number: usize,
         host: &str,
-    ) -> Result<troupemq_client::Tls, Failure> {
+    ) -> Result<troupemq_dial::Tls, Failure> {
         let config = &self.configs[number % self.configs.len()];
-        Ok(troupemq_client::Tls {
+        Ok(troupemq_dial::Tls {
             connector: TlsConnector::from(Arc::clone(config)),
             name: self.name_of(host)?,
         })

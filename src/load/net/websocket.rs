@@ -1,7 +1,7 @@
 //! The WebSocket limits and handshake errors of the load generator.
 
 use tokio::io::{AsyncRead, AsyncWrite};
-use troupemq_client::websocket::{Error, Options, Uri, WebSocket};
+use troupemq_dial::websocket::{Error, Options, Uri, WebSocket};
 
 use crate::failure::Failure;
 use crate::mqtt::codec::MAX_PACKET_SIZE;
