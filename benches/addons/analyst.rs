@@ -10,10 +10,10 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use tokio::sync::oneshot;
-use troupemq::mqtt::packet::{
+use troupemq_mqtt::packet::{
     Publish, RetainHandling, Subscribe, SubscriptionOptions, SubscriptionRequest,
 };
-use troupemq::mqtt::{Packet, QoS, UserProperties, codec};
+use troupemq_mqtt::{Packet, QoS, UserProperties, codec};
 
 use crate::Failure;
 use crate::common::client::{self, Client, VERSION};

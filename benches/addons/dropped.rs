@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use tokio::runtime::Runtime;
 use tokio::task::{LocalSet, spawn_local};
 use tokio::time::sleep;
-use troupemq::mqtt::QoS;
+use troupemq_mqtt::QoS;
 
 use super::analyst::{self, Analyst};
 use super::publishers::{Message, Next, Publishers};

@@ -9,8 +9,8 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::task::LocalSet;
-use troupemq::mqtt::QoS;
-use troupemq::mqtt::packet::Publish;
+use troupemq_mqtt::QoS;
+use troupemq_mqtt::packet::Publish;
 
 use super::analyst::{Analyst, LIVE_S, SESSION_S};
 use super::publishers::{Message, Next, Publishers};

@@ -11,7 +11,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use troupemq::mqtt::{Packet, QoS};
+use troupemq_mqtt::{Packet, QoS};
 
 use super::analyst::Analyst;
 use super::settings::{Settings, addon};

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, mpsc};
 
 use serde::Deserialize;
-use troupemq::mqtt::packet::Publish;
+use troupemq_mqtt::packet::Publish;
 
 use super::analyst::Analyst;
 use super::settings::{Settings, addon};

@@ -7,8 +7,8 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use tokio::task::{JoinHandle, spawn_local};
-use troupemq::mqtt::packet::Publish;
-use troupemq::mqtt::{Packet, QoS, codec};
+use troupemq_mqtt::packet::Publish;
+use troupemq_mqtt::{Packet, QoS, codec};
 
 use crate::Failure;
 use crate::common::client::{self, Client, VERSION, encode};

@@ -6,8 +6,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use troupemq::load::{
-    self, Common, ConnectPace, ConnectPlan, Mark, Observer, Plan, Scene, TargetPlan,
+use troupemq_load::{ Common, ConnectPace, ConnectPlan, Mark, Observer, Plan, Scene, TargetPlan,
 };
 
 use super::analyst::{Analyst, SESSION_S};
@@ -143,7 +142,7 @@ pub fn drive(
         lag: None,
         cpu_after: cpu_before,
     };
-    let storm = load::run(&plan(settings, trio), &mut watch)?;
+    let storm = troupemq_load::run(&plan(settings, trio), &mut watch)?;
     if !storm.is_fine() {
         return Err(storm.faults.join("; ").into());
     }
@@ -177,7 +176,7 @@ struct Watch<'a> {
 }
 
 impl Observer for Watch<'_> {
-    fn at(&mut self, mark: Mark) -> Result<(), load::Failure> {
+    fn at(&mut self, mark: Mark) -> Result<(), troupemq_load::Failure> {
         if mark == Mark::Connected {
             self.lag = match self.analyst {
                 None => Some(Duration::ZERO),

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::time::Instant;
 
 use tokio::task::{LocalSet, spawn_local};
-use troupemq::mqtt::QoS;
+use troupemq_mqtt::QoS;
 
 use super::replicated::{Load, Plan};
 use super::settings::Settings;

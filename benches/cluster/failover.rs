@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 use tokio::runtime::Runtime;
 use tokio::task::{JoinHandle, LocalSet, spawn_local};
 use tokio::time::{sleep, timeout};
-use troupemq::mqtt::QoS;
-use troupemq::replica::ShardId;
+use troupemq_core::replica::ShardId;
+use troupemq_mqtt::QoS;
 
 use super::settings::Settings;
 use crate::Failure;

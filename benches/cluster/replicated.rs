@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use tokio::task::{JoinHandle, LocalSet, spawn_local};
 use tokio::time::{interval_at, sleep, timeout};
-use troupemq::mqtt::QoS;
+use troupemq_mqtt::QoS;
 
 use super::settings::Settings;
 use crate::Failure;

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use tokio::runtime::Runtime;
 use tokio::task::{LocalSet, spawn_local};
 use tokio::time::{sleep, timeout};
-use troupemq::mqtt::QoS;
+use troupemq_mqtt::QoS;
 
 use super::settings::Settings;
 use crate::Failure;

@@ -7,9 +7,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::runtime::Runtime;
 use tokio::time::timeout;
-use troupemq::load::{self, Session, Target, TargetPlan, encode};
-use troupemq::mqtt::packet::{Publish, RetainHandling, Unsubscribe};
-use troupemq::mqtt::{Packet, QoS, codec};
+use troupemq_load::{Session, Target, TargetPlan, encode};
+use troupemq_mqtt::packet::{Publish, RetainHandling, Unsubscribe};
+use troupemq_mqtt::{Packet, QoS, codec};
 
 use super::{client, new_runtime};
 
@@ -19,7 +19,7 @@ const INBOX_BYTES: usize = 64 * 1024;
 
 pub struct Client {
     runtime: Runtime,
-    client: load::Client,
+    client: troupemq_load::Client,
     out: Vec<u8>,
     in_flight: usize,
     /// PUBLISH packets that may be unacknowledged.
@@ -39,7 +39,7 @@ impl Client {
         };
         let runtime = new_runtime().expect("a runtime");
         let mut client = runtime
-            .block_on(load::Client::open(&target(server), 0, id, &session))
+            .block_on(troupemq_load::Client::open(&target(server), 0, id, &session))
             .expect("a connection");
         client.inbox.grow_to(INBOX_BYTES);
         let window = usize::from(client.receive_maximum);
@@ -58,7 +58,7 @@ impl Client {
     pub fn is_served(server: SocketAddr) -> bool {
         let runtime = new_runtime().expect("a runtime");
         runtime
-            .block_on(load::Client::open(&target(server), 0, "", &Session::CLEAN))
+            .block_on(troupemq_load::Client::open(&target(server), 0, "", &Session::CLEAN))
             .is_ok()
     }
 
@@ -92,7 +92,7 @@ impl Client {
         }
         self.packet_id = self.packet_id.checked_add(1).unwrap_or(1);
         let id = NonZeroU16::new(self.packet_id).expect("not 0");
-        let mut packet = load::publish(topic, QoS::AtLeastOnce, id, payload);
+        let mut packet = troupemq_load::publish(topic, QoS::AtLeastOnce, id, payload);
         if let Packet::Publish(publish) = &mut packet {
             publish.properties.message_expiry_interval = self.expiry_s;
         }
@@ -177,7 +177,7 @@ impl Client {
                 return codec::decode(frame, packet, Some(self.client.version)).expect("a packet");
             }
             self.flush();
-            let load::Client { inbox, stream, .. } = &mut self.client;
+            let troupemq_load::Client { inbox, stream, .. } = &mut self.client;
             let filled = self
                 .runtime
                 .block_on(async { timeout(PATIENCE, inbox.fill(stream)).await });

@@ -4,11 +4,11 @@ use std::net::SocketAddr;
 use std::num::NonZeroU16;
 use std::time::Duration;
 
-use troupemq::load::{Session, Target, TargetPlan};
-use troupemq::mqtt::packet::{RetainHandling, Subscribe, SubscriptionOptions, SubscriptionRequest};
-use troupemq::mqtt::{Packet, ProtocolVersion, QoS};
+use troupemq_load::{Session, Target, TargetPlan};
+use troupemq_mqtt::packet::{RetainHandling, Subscribe, SubscriptionOptions, SubscriptionRequest};
+use troupemq_mqtt::{Packet, ProtocolVersion, QoS};
 
-pub use troupemq::load::{Client, encode, publish};
+pub use troupemq_load::{Client, encode, publish};
 
 use crate::Failure;
 

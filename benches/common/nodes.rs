@@ -11,7 +11,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
-use troupemq::cluster::node_id;
+use troupemq_cluster::node_id;
 
 use super::delayed_links::DelayedLinks;
 use super::environment::{Program, bench_directory, keeps_directories, text};

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use tokio::time::sleep;
-use troupemq::load::{self, Client, Session, Target, TargetPlan};
-use troupemq::mqtt::QoS;
+use troupemq_load::{Client, Session, Target, TargetPlan};
+use troupemq_mqtt::QoS;
 
 use super::Failure;
 
@@ -36,7 +36,7 @@ pub fn topic(number: usize) -> String {
 
 /// Creates an offline session with one subscription for each number.
 pub async fn store(servers: &[SocketAddr], numbers: Range<usize>) -> Result<(), Failure> {
-    load::raise_file_limit(CONCURRENT)?;
+    troupemq_load::raise_file_limit(CONCURRENT)?;
     let target = target(servers)?;
     stream::iter(numbers)
         .map(Ok)

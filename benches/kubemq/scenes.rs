@@ -5,11 +5,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use troupemq::load::{
-    self, Common, FlowPlan, Mark, NoObserver, Observer, Outcome, PatternPlan, PatternScene, Plan,
+use troupemq_load::{ Common, FlowPlan, Mark, NoObserver, Observer, Outcome, PatternPlan, PatternScene, Plan,
     ReplayPlan, Scene, Shape, TargetPlan,
 };
-use troupemq::mqtt::QoS;
+use troupemq_mqtt::QoS;
 
 use super::{
     IN_FLIGHT, MEMBERS, PAIR_IN_FLIGHT, PAIRS, PAYLOAD_BYTES, PUBLISHERS, durations, start,
@@ -81,7 +80,7 @@ fn plain(
     topic: Option<&str>,
     flow: &FlowPlan,
 ) -> Result<Outcome, Failure> {
-    checked(load::run(
+    checked(troupemq_load::run(
         &Plan {
             target: target(addresses),
             common: common(topic),
@@ -96,7 +95,7 @@ fn pattern(
     scene: PatternScene,
     observer: &mut dyn Observer,
 ) -> Result<Outcome, Failure> {
-    checked(load::run_pattern(
+    checked(troupemq_load::run_pattern(
         &PatternPlan {
             target: target(addresses),
             common: common(None),
@@ -225,7 +224,7 @@ pub fn rpc(run: &mut Run<'_>) -> Result<(), Failure> {
 struct Filled<'a>(&'a Trio, &'a AtomicU64);
 
 impl Observer for Filled<'_> {
-    fn at(&mut self, mark: Mark) -> Result<(), load::Failure> {
+    fn at(&mut self, mark: Mark) -> Result<(), troupemq_load::Failure> {
         if mark == Mark::Filled {
             measure::settle(self.0);
             self.1.store(measure::memory(self.0), Ordering::Relaxed);

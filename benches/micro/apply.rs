@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use bytestring::ByteString;
 use criterion::{BenchmarkId, Criterion, Throughput};
-use troupemq::mqtt::{Message, ProtocolVersion, QoS, SubscriptionIds};
-use troupemq::replica::command::{QueueStep, TakeOver};
-use troupemq::replica::{
+use troupemq_core::replica::command::{QueueStep, TakeOver};
+use troupemq_core::replica::{
     Batch, Command, ConnectCommand, ConnectionRef, Proposal, ShardId, State, Target,
 };
-use troupemq::signal::{ConnectionFacts, Initiator, TlsNames};
+use troupemq_core::signal::{ConnectionFacts, Initiator, TlsNames};
+use troupemq_mqtt::{Message, ProtocolVersion, QoS, SubscriptionIds};
 
 use crate::make;
 

@@ -3,7 +3,7 @@
 use bytes::{Bytes, BytesMut};
 use criterion::{BatchSize, Criterion, Throughput};
 use std::hint::black_box;
-use troupemq::mqtt::{Packet, ProtocolVersion, QoS, codec};
+use troupemq_mqtt::{Packet, ProtocolVersion, QoS, codec};
 
 use crate::make;
 

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use bytestring::ByteString;
-use troupemq::mqtt::packet::{Connect, ConnectProperties, PacketId, Publish, PublishProperties};
-use troupemq::mqtt::{Message, Origin, ProtocolVersion, QoS};
+use troupemq_mqtt::packet::{Connect, ConnectProperties, PacketId, Publish, PublishProperties};
+use troupemq_mqtt::{Message, Origin, ProtocolVersion, QoS};
 
 pub const NOW_MS: u64 = 1_700_000_000_000;
 

@@ -4,8 +4,8 @@ use std::assert_matches;
 use std::sync::Arc;
 
 use criterion::{BenchmarkId, Criterion, Throughput};
-use troupemq::mqtt::{Delivery, QoS, Source, SubscriptionIds};
-use troupemq::queue::{ClientQueue, Pop, Push, QueueLimits};
+use troupemq_core::queue::{ClientQueue, Pop, Push, QueueLimits};
+use troupemq_mqtt::{Delivery, QoS, Source, SubscriptionIds};
 
 use crate::make;
 

@@ -3,9 +3,9 @@
 use bytestring::ByteString;
 use criterion::{BenchmarkId, Criterion, Throughput};
 use std::hint::black_box;
-use troupemq::mqtt::packet::{RetainHandling, SubscriptionOptions};
-use troupemq::mqtt::{QoS, SubscriptionFilter};
-use troupemq::routing::Table;
+use troupemq_core::routing::Table;
+use troupemq_mqtt::packet::{RetainHandling, SubscriptionOptions};
+use troupemq_mqtt::{QoS, SubscriptionFilter};
 
 const SIZES: [usize; 4] = [1_000, 10_000, 100_000, 1_000_000];
 const OPTIONS: SubscriptionOptions = SubscriptionOptions {

@@ -4,10 +4,10 @@ use std::assert_matches;
 use std::sync::Arc;
 
 use criterion::{Criterion, Throughput};
-use troupemq::auth::Verdict;
-use troupemq::mqtt::packet::PublishAck;
-use troupemq::mqtt::{Delivery, Packet, QoS, ReasonCode, Source, SubscriptionIds};
-use troupemq::session::{
+use troupemq_mqtt::packet::PublishAck;
+use troupemq_mqtt::{Delivery, Packet, QoS, ReasonCode, Source, SubscriptionIds};
+use troupemq_session::auth::Verdict;
+use troupemq_session::{
     AliasMemory, Effect, KeepAlivePolicy, Machine, Now, Registered, SessionSettings,
 };
 

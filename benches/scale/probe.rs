@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::try_join_all;
 use tokio::time::{sleep, timeout};
-use troupemq::load::{Client, Session};
-use troupemq::mqtt::{Packet, QoS, ReasonCode};
-use troupemq::replica::ShardId;
+use troupemq_core::replica::ShardId;
+use troupemq_load::{Client, Session};
+use troupemq_mqtt::{Packet, QoS, ReasonCode};
 
 use crate::Failure;
 use crate::common::report::Times;

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use tokio::time::timeout;
-use troupemq::load::{Client, Session, Target};
+use troupemq_load::{Client, Session, Target};
 
 use super::Bench;
 use crate::Failure;

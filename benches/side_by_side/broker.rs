@@ -12,8 +12,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
-use troupemq::load::{Client, Session, Target, TargetPlan};
-use troupemq::mqtt::ProtocolVersion;
+use troupemq_load::{Client, Session, Target, TargetPlan};
+use troupemq_mqtt::ProtocolVersion;
 
 use self::callgrind::Counters;
 use self::config::Feature;

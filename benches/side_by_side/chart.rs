@@ -3,7 +3,7 @@
 
 use std::fmt::Write as _;
 
-use troupemq::load::show;
+use troupemq_load::show;
 
 use super::broker::program::BrokerProgram;
 use super::figure::CPU_MESSAGE;

@@ -6,8 +6,8 @@
 
 use std::time::Duration;
 
-use troupemq::load::{FlowPlan, OfflinePlan, Shape, show};
-use troupemq::mqtt::QoS::AtLeastOnce;
+use troupemq_load::{FlowPlan, OfflinePlan, Shape, show};
+use troupemq_mqtt::QoS::AtLeastOnce;
 
 use super::devices;
 use super::figure::{self, Round};

@@ -1,8 +1,8 @@
 //! The message loads of the part `defaults`: many devices send to one backend.
 
-use troupemq::load::{FlowPlan, OfflinePlan, Shape, show};
-use troupemq::mqtt::ProtocolVersion;
-use troupemq::mqtt::QoS::AtLeastOnce;
+use troupemq_load::{FlowPlan, OfflinePlan, Shape, show};
+use troupemq_mqtt::ProtocolVersion;
+use troupemq_mqtt::QoS::AtLeastOnce;
 
 use super::devices::SESSION_S;
 use super::figure::Round;

@@ -3,7 +3,7 @@
 use std::thread;
 use std::time::Duration;
 
-use troupemq::load::{self, ConnectPace, ConnectPlan, Mark, Observer};
+use troupemq_load::{ConnectPace, ConnectPlan, Mark, Observer};
 
 use super::figure::{self, Round};
 use super::generator;
@@ -23,7 +23,7 @@ const COMMANDS_EACH: f64 = 2.0;
 struct Sampler<'s, 'a, F>(&'s mut Stage<'a>, F);
 
 impl<F: FnMut(&Stage<'_>, Mark)> Observer for Sampler<'_, '_, F> {
-    fn at(&mut self, mark: Mark) -> Result<(), load::Failure> {
+    fn at(&mut self, mark: Mark) -> Result<(), troupemq_load::Failure> {
         self.0.at(mark)?;
         self.1(self.0, mark);
         Ok(())
@@ -38,7 +38,7 @@ pub fn connect(
     options: &[&str],
     at_mark: impl FnMut(&Stage<'_>, Mark),
 ) -> Result<Round, Failure> {
-    let mut command = stage.load_command(load::Scene::Connect(ConnectPlan {
+    let mut command = stage.load_command(troupemq_load::Scene::Connect(ConnectPlan {
         clients,
         pace: ConnectPace::Handshakes(stage.settings.handshakes),
         session_expiry_s: SESSION_S,

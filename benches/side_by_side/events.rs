@@ -5,8 +5,8 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use tokio::time::timeout;
-use troupemq::load::{Client, Mark, Session, Target};
-use troupemq::mqtt::{Packet, QoS, codec};
+use troupemq_load::{Client, Mark, Session, Target};
+use troupemq_mqtt::{Packet, QoS, codec};
 
 use super::devices::{self, ID_PREFIX, SESSION_S};
 use super::figure::{self, Round};

@@ -1,6 +1,6 @@
 //! What one round of a scene yields.
 
-use troupemq::load::Slice;
+use troupemq_load::Slice;
 
 use super::generator::Outcome;
 use crate::Failure;

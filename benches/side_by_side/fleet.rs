@@ -6,8 +6,8 @@ use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use troupemq::load::{self, Mark, Observer, show};
-use troupemq::mqtt::ProtocolVersion;
+use troupemq_load::{Mark, Observer, show};
+use troupemq_mqtt::ProtocolVersion;
 
 use super::figure::{self, Figure, Round};
 use super::generator::{self, Outcome};
@@ -254,8 +254,8 @@ impl Meter {
 }
 
 impl Observer for Meter {
-    fn at(&mut self, mark: Mark) -> Result<(), load::Failure> {
-        self.read(mark).map_err(|error| load::Failure::Local {
+    fn at(&mut self, mark: Mark) -> Result<(), troupemq_load::Failure> {
+        self.read(mark).map_err(|error| troupemq_load::Failure::Local {
             what: "stop or sample a node",
             reason: error.to_string(),
         })

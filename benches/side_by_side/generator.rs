@@ -9,7 +9,7 @@ use std::process::{ChildStdin, ChildStdout, Command, Stdio};
 
 use serde::Deserialize;
 use tempfile::NamedTempFile;
-use troupemq::load::{
+use troupemq_load::{
     ConnectPace, ConnectPlan, FlowPlan, Mark, Observer, OfflinePlan, Plan, RetainedPlan, RunResult,
     Scene, Shape, Slice, TargetPlan, Times,
 };

@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use std::fs;
 use std::path::Path;
 
-use troupemq::load::show;
+use troupemq_load::show;
 
 use super::figure::Figure;
 use super::instructions;

@@ -9,8 +9,8 @@ use futures_util::future::try_join_all;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use tokio::runtime::Runtime;
 use tokio::time::timeout;
-use troupemq::load::{Client, Session, Target, TargetPlan, encode, publish};
-use troupemq::mqtt::{Packet, QoS};
+use troupemq_load::{Client, Session, Target, TargetPlan, encode, publish};
+use troupemq_mqtt::{Packet, QoS};
 
 use super::allow_all::AllowAll;
 use super::broker::Broker;

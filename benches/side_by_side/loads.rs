@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use troupemq::load::{
+use troupemq_load::{
     ConnectPace, ConnectPlan, FlowPlan, Mark, OfflinePlan, RetainedPlan, Scene as Load, Shape,
 };
-use troupemq::mqtt::QoS::{self, AtLeastOnce};
+use troupemq_mqtt::QoS::{self, AtLeastOnce};
 
 use super::devices::SESSION_S;
 use super::figure::{self, Round};

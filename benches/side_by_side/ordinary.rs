@@ -10,8 +10,8 @@ use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use troupemq::load::{self, FlowPlan, Mark, Observer, Shape};
-use troupemq::mqtt::QoS;
+use troupemq_load::{FlowPlan, Mark, Observer, Shape};
+use troupemq_mqtt::QoS;
 
 use super::devices::SESSION_S;
 use super::figure::{self, CORES, Figure, Round, lower};
@@ -32,7 +32,7 @@ const IDLE_WAKE_UPS: Figure = lower("wake-ups", "per second");
 
 pub fn play(stage: &Stage<'_>, devices: usize) -> Result<Round, Failure> {
     let devices = pick(devices, devices / 20);
-    let command = stage.load_command(load::Scene::Flow(FlowPlan {
+    let command = stage.load_command(troupemq_load::Scene::Flow(FlowPlan {
         rate: Some(devices as f64),
         session_expiry_s: SESSION_S,
         // The nodes write the new sessions in this time.
@@ -206,8 +206,8 @@ impl Meter<'_> {
 }
 
 impl Observer for Meter<'_> {
-    fn at(&mut self, mark: Mark) -> Result<(), load::Failure> {
-        self.read(mark).map_err(|error| load::Failure::Local {
+    fn at(&mut self, mark: Mark) -> Result<(), troupemq_load::Failure> {
+        self.read(mark).map_err(|error| troupemq_load::Failure::Local {
             what: "sample the nodes",
             reason: error.to_string(),
         })

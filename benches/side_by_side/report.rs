@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use serde_json::json;
-use troupemq::load::{Slice, show, storm_svg};
-use troupemq::mqtt::ProtocolVersion;
-use troupemq::telemetry::utc::Utc;
+use troupemq_load::{Slice, show, storm_svg};
+use troupemq_mqtt::ProtocolVersion;
+use troupemq_telemetry::utc::Utc;
 
 use super::broker::config;
 use super::broker::program::BrokerProgram;

@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::try_join_all;
 use tokio::time::{sleep, timeout};
-use troupemq::load::{self, Common, FlowPlan, NoObserver, Plan, Shape, TargetPlan};
-use troupemq::mqtt::packet::RetainHandling;
-use troupemq::mqtt::{Packet, QoS};
+use troupemq_load::{Common, FlowPlan, NoObserver, Plan, Shape, TargetPlan};
+use troupemq_mqtt::packet::RetainHandling;
+use troupemq_mqtt::{Packet, QoS};
 
 use super::devices::SESSION_S;
 use super::figure::{Figure, Round, lower};
@@ -167,7 +167,7 @@ impl Followers {
                 handshakes: stage.settings.handshakes,
                 ..Common::default()
             },
-            scene: load::Scene::Flow(FlowPlan {
+            scene: troupemq_load::Scene::Flow(FlowPlan {
                 rate: Some(BUSY_RATE),
                 session_expiry_s: SESSION_S,
                 ..loads::flow(stage.settings, pairs, QoS::AtLeastOnce)

@@ -1,6 +1,6 @@
 //! Lists the scenes, and starts the broker or cluster of each.
 
-use troupemq::mqtt::QoS::{AtLeastOnce, AtMostOnce, ExactlyOnce};
+use troupemq_mqtt::QoS::{AtLeastOnce, AtMostOnce, ExactlyOnce};
 
 use super::broker::config::{ADDONS, DEFAULT_QUEUE, LARGE_QUEUE};
 use super::broker::program::BrokerProgram;

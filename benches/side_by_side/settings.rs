@@ -39,8 +39,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use troupemq::load::{parse_sources, raise_file_limit};
-use troupemq::mqtt::ProtocolVersion;
+use troupemq_load::{parse_sources, raise_file_limit};
+use troupemq_mqtt::ProtocolVersion;
 
 use super::broker::program::Kind;
 use super::instructions;

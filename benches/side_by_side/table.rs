@@ -1,6 +1,6 @@
 //! Formats the results as Markdown tables. A table without rows is an empty string.
 
-use troupemq::load::show;
+use troupemq_load::show;
 
 use super::broker::program::BrokerProgram;
 use super::figure::{Combine, Figure};

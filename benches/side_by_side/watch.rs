@@ -5,8 +5,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
-use troupemq::load::{self, Common, Mark, Observer, Plan, TargetPlan};
-use troupemq::mqtt::ProtocolVersion;
+use troupemq_load::{Common, Mark, Observer, Plan, TargetPlan};
+use troupemq_mqtt::ProtocolVersion;
 
 use super::broker::Broker;
 use super::generator::{self, Outcome};
@@ -183,11 +183,11 @@ impl<'a> Stage<'a> {
     }
 
     /// Runs a scene of the load generator, with a sample at each of its marks.
-    pub fn run(&mut self, scene: load::Scene) -> Result<Outcome, Failure> {
+    pub fn run(&mut self, scene: troupemq_load::Scene) -> Result<Outcome, Failure> {
         generator::run(self.load_command(scene), self)
     }
 
-    pub fn load_command(&self, scene: load::Scene) -> Command {
+    pub fn load_command(&self, scene: troupemq_load::Scene) -> Command {
         let common = Common {
             threads: self.load_threads,
             handshakes: self.settings.handshakes,
@@ -302,8 +302,8 @@ impl<'a> Stage<'a> {
 }
 
 impl Observer for Stage<'_> {
-    fn at(&mut self, mark: Mark) -> Result<(), load::Failure> {
-        self.sample(mark).map_err(|error| load::Failure::Local {
+    fn at(&mut self, mark: Mark) -> Result<(), troupemq_load::Failure> {
+        self.sample(mark).map_err(|error| troupemq_load::Failure::Local {
             what: "sample the broker",
             reason: error.to_string(),
         })

@@ -10,9 +10,9 @@ use std::time::{Duration, Instant};
 use std::{fs, io, thread};
 
 use socket2::SockRef;
-use troupemq::load::encode;
-use troupemq::mqtt::packet::{Connect, ConnectProperties};
-use troupemq::mqtt::{Packet, ProtocolVersion};
+use troupemq_load::encode;
+use troupemq_mqtt::packet::{Connect, ConnectProperties};
+use troupemq_mqtt::{Packet, ProtocolVersion};
 
 use crate::common::Failure;
 use crate::common::environment::Program;

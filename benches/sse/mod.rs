@@ -6,7 +6,7 @@ mod logins;
 mod streams;
 mod users;
 
-use troupemq::listener::open_files;
+use troupemq_server::listener::open_files;
 
 use crate::common::Failure;
 use crate::common::environment::{Program, pick};

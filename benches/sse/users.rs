@@ -9,7 +9,7 @@ use std::ops::Range;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use troupemq::auth::password;
+use troupemq_session::auth::password;
 
 use super::logins::{PASSWORD, medians, rate, rbac_folder};
 use crate::common::Failure;

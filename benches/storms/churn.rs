@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 
 use tokio::task::{LocalSet, spawn_local};
 use tokio::time::{Interval, MissedTickBehavior, interval_at, sleep, timeout};
-use troupemq::load::{Client, Session, Target};
-use troupemq::mqtt::QoS;
+use troupemq_load::{Client, Session, Target};
+use troupemq_mqtt::QoS;
 
 use super::load::{target, user_bytes};
 use super::settings::Settings;

@@ -5,8 +5,8 @@ use std::fmt::Write as _;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use troupemq::load::{Client, ConnectPace, Mark, Scene, Session, Target};
-use troupemq::mqtt::QoS;
+use troupemq_load::{Client, ConnectPace, Mark, Scene, Session, Target};
+use troupemq_mqtt::QoS;
 
 use super::load::{Watch, connects, figure, offline, pairs, play, target, user_bytes};
 use super::settings::Settings;

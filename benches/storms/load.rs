@@ -3,11 +3,10 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use troupemq::load::{
-    self, Common, ConnectPace, ConnectPlan, FlowPlan, Mark, Observer, OfflinePlan, Outcome, Plan,
+use troupemq_load::{ Common, ConnectPace, ConnectPlan, FlowPlan, Mark, Observer, OfflinePlan, Outcome, Plan,
     Scene, Shape, TargetPlan, TlsPlan,
 };
-use troupemq::mqtt::QoS;
+use troupemq_mqtt::QoS;
 
 use crate::Failure;
 use crate::common::nodes::Trio;
@@ -49,7 +48,7 @@ impl<'a> Watch<'a> {
 }
 
 impl Observer for Watch<'_> {
-    fn at(&mut self, mark: Mark) -> Result<(), load::Failure> {
+    fn at(&mut self, mark: Mark) -> Result<(), troupemq_load::Failure> {
         if mark == self.from {
             self.before = self.trio.cpu_time();
         }
@@ -143,7 +142,7 @@ pub fn play(
     scene: Scene,
     observer: &mut dyn Observer,
 ) -> Result<Outcome, Failure> {
-    let outcome = load::run(
+    let outcome = troupemq_load::run(
         &Plan {
             target,
             common: Common::default(),

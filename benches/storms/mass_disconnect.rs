@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use troupemq::load::{self, ConnectPace, Mark, Observer, Outcome, Scene};
+use troupemq_load::{ConnectPace, Mark, Observer, Outcome, Scene};
 
 use super::load::{connects, pairs, play, target};
 use super::settings::Settings;
@@ -89,12 +89,12 @@ struct Others {
 }
 
 impl Observer for Others {
-    fn at(&mut self, mark: Mark) -> Result<(), load::Failure> {
+    fn at(&mut self, mark: Mark) -> Result<(), troupemq_load::Failure> {
         if mark == Mark::Connected {
             let target = target(self.server);
             let flow = pairs(self.pairs, Some(RATE), WARM_UP, MEASURED);
             self.flowing = Some(thread::spawn(move || {
-                play(target, Scene::Flow(flow), &mut load::NoObserver)
+                play(target, Scene::Flow(flow), &mut troupemq_load::NoObserver)
             }));
         }
         Ok(())

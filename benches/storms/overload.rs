@@ -9,7 +9,7 @@ use std::thread;
 use std::time::Duration;
 
 use tokio::task::LocalSet;
-use troupemq::load::{self, ConnectPace, ConnectPlan, Mark, Observer, Outcome, Scene};
+use troupemq_load::{ConnectPace, ConnectPlan, Mark, Observer, Outcome, Scene};
 
 use super::device::{self, Seen};
 use super::load::{connects, figure, pairs, play, target, user_bytes};
@@ -160,7 +160,7 @@ async fn storm_beside(
         )
     };
     let storming =
-        thread::spawn(move || play(target(server), Scene::Connect(plan), &mut load::NoObserver));
+        thread::spawn(move || play(target(server), Scene::Connect(plan), &mut troupemq_load::NoObserver));
     let mut peak = 0;
     while !storming.is_finished() {
         peak = peak.max(user_bytes(trio));
@@ -180,7 +180,7 @@ async fn storm_beside(
 struct StartSignal(Arc<AtomicBool>);
 
 impl Observer for StartSignal {
-    fn at(&mut self, mark: Mark) -> Result<(), load::Failure> {
+    fn at(&mut self, mark: Mark) -> Result<(), troupemq_load::Failure> {
         if mark == Mark::Begin {
             self.0.store(true, Ordering::Release);
         }

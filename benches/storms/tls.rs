@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tempfile::TempDir;
-use troupemq::load::{ConnectPace, Mark, Scene};
+use troupemq_load::{ConnectPace, Mark, Scene};
 
 use super::load::{Watch, connects, figure, over_tls, play, user_bytes};
 use super::settings::Settings;

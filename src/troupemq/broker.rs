@@ -30,13 +30,13 @@ use crate::actor::context::resources::Resources;
 use crate::admin::AdminHandle;
 use crate::cluster::{Cluster, ClusterError};
 use crate::config::{Config, Settings};
-use crate::edge::rest::ApiServer;
-use crate::edge::{HttpError, HttpHandle};
 use crate::listener::open_files::TooFewFiles;
 use crate::listener::{Bound, ListenerError};
 use crate::service::ServiceContext;
 use crate::storage::{Storage, StorageError};
 use crate::telemetry::MetricsError;
+use troupemq_http::rest::ApiServer;
+use troupemq_http::{HttpError, HttpHandle};
 
 const POLL: Duration = Duration::from_millis(20);
 

@@ -1,6 +1,6 @@
 //! The startup, command line and simulator of TroupeMQ, a clustered MQTT broker.
 //!
-//! This crate assembles the broker from the `troupemq-*` crates, and re-exports them.
+//! This crate assembles the broker from the `troupemq-*` crates.
 //! ARCHITECTURE.md has the crate map.
 
 #![cfg_attr(
@@ -16,20 +16,19 @@
     )
 )]
 
-pub use troupemq_cluster as cluster;
-pub use troupemq_config as config;
-pub use troupemq_connectors as connectors;
-pub use troupemq_core::{fault_injection, plant, queue, replica, routing, signal};
-pub use troupemq_http as edge;
-pub use troupemq_kubemq as kubemq;
-pub use troupemq_load as load;
-pub use troupemq_mqtt as mqtt;
-pub use troupemq_server::{
-    actor, addon, caller, consumer, internal_client, listener, service, sys_topics,
+use troupemq_cluster as cluster;
+use troupemq_config as config;
+use troupemq_connectors as connectors;
+use troupemq_core::replica;
+use troupemq_kubemq as kubemq;
+use troupemq_load as load;
+use troupemq_mqtt as mqtt;
+use troupemq_server::{
+    actor, addon, consumer, internal_client, listener, service, sys_topics,
 };
-pub use troupemq_session::{self as session, auth};
-pub use troupemq_storage as storage;
-pub use troupemq_telemetry::{self as telemetry, warn_limited};
+use troupemq_session::{self as session, auth};
+use troupemq_storage as storage;
+use troupemq_telemetry as telemetry;
 
 pub mod admin;
 pub mod broker;

@@ -12,12 +12,12 @@ use tokio_util::sync::CancellationToken;
 use troupemq::broker::{Broker, reachable};
 use troupemq::cli::program::{self, Invocation};
 use troupemq::cli::{self, Command, ConfigCommand, EXIT_CONFIG, PasswordCommand, StartArgs};
-use troupemq::cluster::clock::{aligned_deadline, sleep_until_aligned, start_tick};
-use troupemq::config::{self, Config};
-use troupemq::edge::Surface;
-use troupemq::listener::open_files;
-use troupemq::service::ServiceContext;
-use troupemq::telemetry::logging;
+use troupemq_cluster::clock::{aligned_deadline, sleep_until_aligned, start_tick};
+use troupemq_config::{Config};
+use troupemq_http::Surface;
+use troupemq_server::listener::open_files;
+use troupemq_server::service::ServiceContext;
+use troupemq_telemetry::logging;
 
 #[cfg(not(troupemq_system_allocator))]
 #[global_allocator]
@@ -49,7 +49,7 @@ fn run_command(command: Command) -> ExitCode {
 fn start(arguments: &StartArgs) -> ExitCode {
     let loaded = match &arguments.config {
         Some(file) => cli::sections::schema()
-            .load(file, config::process_env)
+            .load(file, troupemq_config::process_env)
             .map(|config| (config, None)),
         None => cli::sections::schema().embedded_default_and_console(),
     };
@@ -61,13 +61,13 @@ fn start(arguments: &StartArgs) -> ExitCode {
         return fail(&error.to_string());
     }
     for warning in &config.loaded.warnings {
-        if warning.level == config::Level::Error {
+        if warning.level == troupemq_config::Level::Error {
             tracing::error!("{warning}");
         } else {
             tracing::warn!("{warning}");
         }
     }
-    troupemq::storage::access::restrict_new_files();
+    troupemq_storage::access::restrict_new_files();
     if let Err(error) = open_files::raise_limit() {
         tracing::warn!(
             %error,

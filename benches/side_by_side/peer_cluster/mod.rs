@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use tempfile::TempDir;
-use troupemq::load::{TargetPlan, TlsPlan};
+use troupemq_load::{TargetPlan, TlsPlan};
 
 use self::rabbitmq::Epmd;
 use super::broker::program::{BrokerProgram, Kind};

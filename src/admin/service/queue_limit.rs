@@ -32,7 +32,6 @@ impl Admin {
         let shard = match owner {
             QueueOwner::Session(client) => self.node.shard_of(client),
             QueueOwner::Group(group) => self.node.shard_of_group(group),
-            _ => return None,
         };
         match self
             .cluster

@@ -273,7 +273,7 @@ async fn queued_messages_leave_memory_once_written() {
         1,
         "what was applied is written together"
     );
-    let look = rig.shard.state.read().look("c", 0, 10);
+    let look = rig.shard.state.read().read_queue("c", 0, 10);
     assert_eq!(
         look.found
             .iter()

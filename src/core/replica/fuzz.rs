@@ -14,7 +14,6 @@ use super::command::{
 use super::event::{Applied, Event, Position};
 use super::ids::{ConnectionRef, NodeId, ShardId};
 use super::large_payload::{Cut, INLINE_BYTES_MAX, PART_BYTES, cut, with_payload};
-use super::since;
 use super::state::State;
 use super::testing::{Disk, connect, expiring, filter, group, on, subscription, will};
 use crate::draw::Draw;
@@ -574,9 +573,9 @@ impl World {
                 ),
             )
         };
-        let command = Command::connect(connect, 1 + flags as usize / 4, 3);
+        let command = Command::connect_within(connect, 1 + flags as usize / 4);
         if flags & 2 == 2 {
-            command.bypassing_outbox(since::OUTBOX_BYPASS)
+            Command::Unheard(Box::new(command))
         } else {
             command
         }

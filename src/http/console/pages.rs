@@ -11,7 +11,7 @@ use actix_web::{HttpMessage, HttpRequest, HttpResponse, guard};
 use bytes::Bytes;
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use maud::{DOCTYPE, Markup, html};
+use maud::{DOCTYPE, Html, html};
 
 /// Only this origin's files run, and Trusted Types make the browser refuse any string as markup.
 const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
@@ -171,7 +171,7 @@ async fn serve(request: HttpRequest, path: Path<String>) -> HttpResponse {
     }
 }
 
-fn shell() -> Markup {
+fn shell() -> Html {
     html! {
         (DOCTYPE)
         html lang="en" {

@@ -1,7 +1,7 @@
 //! The timeline of a connection as SVG: time runs to the right, with a lane for the client, the
 //! proxy and the broker.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::diagnosis::{Report, Verdict};
 use crate::event::{Direction, Event, Kind, Leg, seconds};
@@ -13,7 +13,7 @@ const LABEL_ROWS: [[f64; 2]; 2] = [[30.0, 14.0], [178.0, 194.0]];
 /// A label that is closer than this to the previous one goes to the second row.
 const LABEL_WIDTH: f64 = 60.0;
 
-pub(super) fn figure(report: &Report) -> Markup {
+pub(super) fn figure(report: &Report) -> Html {
     let span = report.duration_seconds.max(0.001);
     let x_at = |at: f64| (110.0 + 760.0 * at / span).round();
     let close = report
@@ -64,7 +64,7 @@ pub(super) fn figure(report: &Report) -> Markup {
     } }
 }
 
-fn mark(event: &Event, x: f64, is_close: bool, last_label_x: &mut [f64; 2]) -> Markup {
+fn mark(event: &Event, x: f64, is_close: bool, last_label_x: &mut [f64; 2]) -> Html {
     let (Some(leg), Some(direction)) = (event.leg, event.direction) else {
         return html! {};
     };

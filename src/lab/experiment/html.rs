@@ -1,6 +1,6 @@
 //! The HTML report: one file, without scripts or external resources. The template escapes all text.
 
-use maud::{DOCTYPE, Markup, PreEscaped, html};
+use maud::{DOCTYPE, Html, html};
 
 use super::Outcome;
 use super::figure::figure;
@@ -25,7 +25,7 @@ pub(crate) fn render(outcome: &Outcome) -> String {
                 meta charset="utf-8";
                 meta name="viewport" content="width=device-width, initial-scale=1";
                 title { "Keep Alive report for " (outcome.broker) }
-                style { (PreEscaped(STYLE)) }
+                style { (Html::from_already_escaped_const(STYLE)) }
             }
             body {
                 h1 { "Keep Alive report for " (outcome.broker) }
@@ -53,7 +53,7 @@ pub(crate) fn render(outcome: &Outcome) -> String {
     page.into_string()
 }
 
-fn table(rows: &[Vec<String>]) -> Markup {
+fn table(rows: &[Vec<String>]) -> Html {
     html! { table { @for (index, row) in rows.iter().enumerate() { tr { @for cell in row {
         @if index == 0 { th { (cell) } } @else if cell == "ok" || cell == "FAILED" { td class=(cell) { (cell) } } @else { td { (cell) } }
     } } } } }

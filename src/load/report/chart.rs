@@ -3,7 +3,7 @@
 
 use std::fmt::Write;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::Slice;
 use super::file::Action;
@@ -134,12 +134,12 @@ impl<'a> Line<'a> {
 }
 
 /// Returns `None` if no run has a value above zero.
-pub(super) fn chart(quantity: &Quantity, lines: &[Line<'_>], actions: &[Action]) -> Option<Markup> {
+pub(super) fn chart(quantity: &Quantity, lines: &[Line<'_>], actions: &[Action]) -> Option<Html> {
     draw(quantity, lines, actions, Style::Lines)
 }
 
 /// Stacks the connected clients of several servers, whose lines would otherwise hide each other.
-pub(super) fn servers_chart(servers: &[Line<'_>], actions: &[Action]) -> Option<Markup> {
+pub(super) fn servers_chart(servers: &[Line<'_>], actions: &[Action]) -> Option<Html> {
     let mut sums: Vec<Vec<Slice>> = Vec::new();
     for server in servers {
         let mut slices = server.slices.to_vec();
@@ -156,12 +156,7 @@ pub(super) fn servers_chart(servers: &[Line<'_>], actions: &[Action]) -> Option<
     draw(&BY_SERVER, &lines, actions, Style::Stacked)
 }
 
-fn draw(
-    quantity: &Quantity,
-    lines: &[Line<'_>],
-    actions: &[Action],
-    style: Style,
-) -> Option<Markup> {
+fn draw(quantity: &Quantity, lines: &[Line<'_>], actions: &[Action], style: Style) -> Option<Html> {
     let highest = lines
         .iter()
         .flat_map(|line| line.slices)
@@ -234,7 +229,7 @@ fn height(lines: &[Line<'_>]) -> f64 {
     LEGEND_TOP + LEGEND_ROW * (rows as f64 - 0.5)
 }
 
-fn legend(line: &Line<'_>, color: &str, row: usize, is_named: bool) -> Markup {
+fn legend(line: &Line<'_>, color: &str, row: usize, is_named: bool) -> Html {
     let y = LEGEND_TOP + LEGEND_ROW * row as f64;
     let gap = line.gap.map(|gap| {
         // Beside a name it would not fit.
@@ -358,7 +353,7 @@ mod tests {
     }
 
     fn svg(latencies_ms: &[f64]) -> Option<String> {
-        chart(&P99, &[Line::storm("run", &slices(latencies_ms))], &[]).map(Markup::into_string)
+        chart(&P99, &[Line::storm("run", &slices(latencies_ms))], &[]).map(Html::into_string)
     }
 
     #[test]

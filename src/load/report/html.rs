@@ -1,7 +1,7 @@
 //! The HTML page of one or several runs: one file, without scripts or external resources. The
 //! template escapes all text.
 
-use maud::{DOCTYPE, Markup, PreEscaped, html};
+use maud::{DOCTYPE, Html, html};
 
 use super::Slice;
 use super::chart::{self, Gap, Line};
@@ -50,7 +50,7 @@ pub fn html_report(runs: &[RunResult]) -> String {
                 meta charset="utf-8";
                 meta name="viewport" content="width=device-width, initial-scale=1";
                 title { (title) }
-                style { (PreEscaped(STYLE)) }
+                style { (Html::from_already_escaped_const(STYLE)) }
             }
             body {
                 h1 { (title) }
@@ -74,7 +74,7 @@ pub fn html_report(runs: &[RunResult]) -> String {
     page.into_string()
 }
 
-fn charts(runs: &[RunResult]) -> Markup {
+fn charts(runs: &[RunResult]) -> Html {
     let lines: Vec<Line<'_>> = runs
         .iter()
         .map(|run| line(run, run.charted_series()))
@@ -93,7 +93,7 @@ fn charts(runs: &[RunResult]) -> Markup {
         [run] => run.actions.as_slice(),
         _ => &[],
     };
-    let mut charts: Vec<Markup> = quantities
+    let mut charts: Vec<Html> = quantities
         .iter()
         .filter_map(|quantity| chart::chart(quantity, &lines, actions))
         .collect();
@@ -116,7 +116,7 @@ fn charts(runs: &[RunResult]) -> Markup {
 }
 
 /// Shows the clients move between the servers, if there are several.
-fn servers_chart(run: &RunResult) -> Option<Markup> {
+fn servers_chart(run: &RunResult) -> Option<Html> {
     let names = run.servers().filter(|names| names.len() > 1)?;
     let series_of = |counts: &Vec<u64>| {
         let slices = run.charted_series().iter().zip(counts);
@@ -160,11 +160,11 @@ fn line<'a>(run: &'a RunResult, slices: &'a [Slice]) -> Line<'a> {
     }
 }
 
-fn section(content: &Table) -> Markup {
+fn section(content: &Table) -> Html {
     html! { @if !content.rows.is_empty() { h2 { (content.title) } (table(content, false)) } }
 }
 
-fn table(content: &Table, marks_differences: bool) -> Markup {
+fn table(content: &Table, marks_differences: bool) -> Html {
     html! { div.table { table.numeric[content.is_numeric] {
         @if content.columns.len() > 1 { thead { tr { td {} @for column in &content.columns { th scope="col" { (column) } } } } }
         tbody { @for (label, cells) in &content.rows {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytestring::ByteString;
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use super::settings::AddonSettings;
 use super::{counters, dropped, expired, lifecycle};
@@ -107,7 +107,7 @@ fn counts(signal: &Signal) -> Counts {
         Signal::Expired(expired) => expired::counts(expired),
         Signal::Dropped(dropped) => dropped::counts(dropped),
         Signal::Dead(dead) => super::dead::counts(counters::namespaces(&dead.message.topic)),
-        Signal::Lifecycle(_) => smallvec![Count::one(AddonCounter::LifecyclePublished)],
+        Signal::Lifecycle(_) => SmallVec::from([Count::one(AddonCounter::LifecyclePublished)]),
     }
 }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use smallvec::smallvec;
+use smallvec::SmallVec;
 use troupemq_core::queue::dispatch::delivery_count;
 
 use super::refused::KeptMemory;
@@ -85,7 +85,7 @@ fn a_delivery_carries_the_message_to_mqtt_5_and_less_to_mqtt_3() {
         message: Arc::new(message),
         retain: true,
         dup: true,
-        subscription_ids: smallvec![4, 9],
+        subscription_ids: SmallVec::from([4, 9]),
         ..delivery(Q1, queue(5))
     };
     for version in VERSIONS {
@@ -98,7 +98,7 @@ fn a_delivery_carries_the_message_to_mqtt_5_and_less_to_mqtt_3() {
             response_topic: Some("answer".into()),
             correlation_data: Some(Bytes::from_static(b"c")),
             user_properties: vec![("k".into(), "v".into())],
-            subscription_identifiers: smallvec![4, 9],
+            subscription_identifiers: SmallVec::from([4, 9]),
             content_type: Some("text".into()),
         };
         let want = Publish {
@@ -619,7 +619,7 @@ fn direct_encoding_gives_the_same_bytes_and_state_as_the_effect() {
         for (qos, source) in cases.clone() {
             let plain = delivery(qos, source);
             let message = Arc::clone(&with_properties);
-            let subscription_ids = smallvec![1, 200, 70_000];
+            let subscription_ids = SmallVec::from([1, 200, 70_000]);
             let full = Delivery {
                 message,
                 subscription_ids,
@@ -711,7 +711,7 @@ fn direct_encoding_declines_a_delivery_that_needs_more_than_a_publish() {
 #[test]
 fn a_repeat_has_the_number_of_its_deliveries_if_that_fits() {
     let plain = || Delivery {
-        subscription_ids: smallvec![4],
+        subscription_ids: SmallVec::from([4]),
         ..delivery(Q1, share(1))
     };
     let mut repeat = plain();

@@ -9,8 +9,8 @@ use tokio::sync::mpsc;
 
 use super::protocol::{Answer, Command, TEXT_BYTES_MAX};
 use super::report::StatusReport;
-use crate::edge::rest::LocalApi;
-use crate::edge::rest::model::{Delays, Flushes, MemoryReport};
+use troupemq_http::rest::LocalApi;
+use troupemq_http::rest::model::{Delays, Flushes, MemoryReport};
 
 /// The result of a command: a message for the operator, or an error that says what to do.
 pub type Outcome = Result<String, String>;

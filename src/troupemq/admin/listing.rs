@@ -1,7 +1,7 @@
 //! The text of `troupemq ban list` and `troupemq queues`, over the socket and over the REST API
 //! alike.
 
-use crate::edge::rest::model::{Ban, BanCause, ListedQueue, QueueItem, Timestamp};
+use troupemq_http::rest::model::{Ban, BanCause, ListedQueue, QueueItem, Timestamp};
 
 pub(crate) const QUEUES_MAX: usize = 1_000;
 pub(crate) const BAN_REMOVED: &str = "removed the ban on all nodes";

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::report::StatusReport;
-use crate::edge::rest::model::{Delays, Flushes, MemoryReport};
+use troupemq_http::rest::model::{Delays, Flushes, MemoryReport};
 
 /// The protocol version. Client and node are usually the same binary, but may be different
 /// releases.

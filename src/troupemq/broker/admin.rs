@@ -17,9 +17,9 @@ use crate::actor::mailbox::clock::wall_ms;
 use crate::admin::report::{GroupReport, MemberReport, StatusReport, Waiting};
 use crate::admin::{Command, Handler, Outcome, Progress, listing};
 use crate::cluster::{Cluster, Loss, MemberStatus, RemoveError, node_id};
-use crate::edge::admin::{Admin, BanTarget};
-use crate::edge::rest::LocalApi;
-use crate::edge::rest::model::{Delays, Flushes, MemoryReport, Timestamp};
+use troupemq_http::admin::{Admin, BanTarget};
+use troupemq_http::rest::LocalApi;
+use troupemq_http::rest::model::{Delays, Flushes, MemoryReport, Timestamp};
 
 use super::POLL;
 use super::health::NodeHealth;

@@ -14,9 +14,9 @@ use crate::actor::memory::state::disk_budget::Allowance;
 use crate::cluster::PeerMessage;
 use crate::cluster::blocking::blocking;
 use crate::cluster::clock::sleep_aligned;
-use crate::edge::{DiskHealth, DiskState};
 use crate::storage::{DiskSpace, Storage};
 use crate::telemetry::cpu_throttling::CpuThrottling;
+use troupemq_http::{DiskHealth, DiskState};
 
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 /// Interval between measurements and between reports to peers, unless the allowance is small.

@@ -11,12 +11,12 @@ use crate::actor::flow::load::{Overload, Resource};
 use crate::actor::mailbox::clock;
 use crate::cluster::Cluster;
 use crate::consumer::ConnectorStatus;
-use crate::edge::{
+use crate::internal_client::InternalClient;
+use crate::listener::Bound;
+use troupemq_http::{
     ClusterHealth, DiskHealth, GroupHealth, HealthSource, ListenerHealth, LoadHealth, MqttHealth,
     Waiting,
 };
-use crate::internal_client::InternalClient;
-use crate::listener::Bound;
 
 pub(super) struct NodeHealth {
     node: Arc<ServerContext>,
@@ -98,7 +98,7 @@ impl HealthSource for NodeHealth {
             nodes: status
                 .members
                 .iter()
-                .map(|(_, name, address, alive)| crate::edge::NodeHealth {
+                .map(|(_, name, address, alive)| troupemq_http::NodeHealth {
                     name: name.clone(),
                     address: address.clone(),
                     alive: *alive,

@@ -15,9 +15,9 @@ use crate::auth::unstable::Limits;
 use crate::cluster::{ClusterSettings, Dns};
 use crate::config::Settings;
 use crate::config::settings as config;
-use crate::edge::Surface;
 use crate::session::mount::split_key;
 use crate::telemetry::{EventLog, EventLogFiles, Metrics};
+use troupemq_http::Surface;
 
 /// Returns the `config.xml` element of an HTTP listener and the routes it serves.
 pub(super) fn surface(http: &config::HttpListenerSettings) -> (&'static str, Surface) {

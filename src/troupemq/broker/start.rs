@@ -317,7 +317,7 @@ impl<'a> Startup<'a> {
             let (element, surface) = settings::surface(http);
             let metrics = Arc::clone(&broker.node.metrics);
             let health = Arc::clone(health);
-            let serving = crate::edge::serve(
+            let serving = troupemq_http::serve(
                 address,
                 element,
                 surface,

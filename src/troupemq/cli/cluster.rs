@@ -15,7 +15,7 @@ use crate::admin::protocol::WithDetails;
 use crate::admin::report::{GroupReport, MemberReport, StatusReport};
 use crate::admin::{self, Answer, CallError};
 use crate::cluster::Quorum;
-use crate::edge::rest::model::ClusterWithZones;
+use troupemq_http::rest::model::ClusterWithZones;
 
 use super::{EXIT_CONFIG, write_line};
 

@@ -13,10 +13,10 @@ use crate::connectors::kafka::KafkaSettings;
 use crate::connectors::mongodb::MongoSettings;
 use crate::connectors::postgresql::{PostgresAuthSettings, PostgresSettings};
 use crate::connectors::webhook::WebhookSettings;
-use crate::edge::backup::ScheduleSettings;
-use crate::edge::sse::SseSettings;
 use crate::kubemq::settings::KubeMqSettings;
 use crate::sys_topics::SysTopicsSettings;
+use troupemq_http::backup::ScheduleSettings;
+use troupemq_http::sse::SseSettings;
 
 /// Returns the schema that `start`, `config check` and `config reference` use.
 ///

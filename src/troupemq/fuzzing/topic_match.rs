@@ -7,7 +7,7 @@ use bytestring::ByteString;
 use super::Draw;
 use crate::mqtt::packet::{RetainHandling, SubscriptionOptions};
 use crate::mqtt::{GroupId, QoS, SubscriptionFilter, topic_filter, topic_name};
-use crate::routing::{RouteState, Table};
+use troupemq_core::routing::{RouteState, Table};
 
 /// Topic levels that collide often, and edge cases.
 const LEVELS: [&str; 12] = [

@@ -578,7 +578,6 @@ const fn of_removal(reason: RemovalReason) -> Option<Cause> {
             "every stored copy was damaged",
             "Check the disks of the nodes.",
         ),
-        _ => return None,
     })
 }
 

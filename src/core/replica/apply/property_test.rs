@@ -237,13 +237,12 @@ impl Driver {
                         on(*node, self.nodes[node].0, self.connections),
                     )
                 };
-                let command = Command::connect(
+                let command = Command::connect_within(
                     connect,
                     [1, 2, usize::MAX][self.connections as usize % 3],
-                    4,
                 );
                 if self.connections.is_multiple_of(4) {
-                    command.bypassing_outbox(4)
+                    Command::Unheard(Box::new(command))
                 } else {
                     command
                 }
@@ -269,7 +268,7 @@ impl Driver {
                     sent_seq: *sent_seq,
                 };
                 if self.connections.is_multiple_of(3) {
-                    command.bypassing_outbox(4)
+                    Command::Unheard(Box::new(command))
                 } else {
                     command
                 }

@@ -345,7 +345,8 @@ impl Command {
 
     /// Builds the connect command for a client with send window `window`. A window beyond `u16` is
     /// taken to be `IN_FLIGHT_MAX`.
-    pub fn connect_within(connect: Arc<ConnectCommand>, window: usize) -> Self {
+    pub fn connect_within(connect: impl Into<Arc<ConnectCommand>>, window: usize) -> Self {
+        let connect = connect.into();
         match u16::try_from(window) {
             Ok(window) if usize::from(window) != IN_FLIGHT_MAX => {
                 Self::ConnectWithin { connect, window }

@@ -176,9 +176,9 @@ impl Slot {
             SUMMARY,
             self.packed.to_le_bytes()[0] & ((1 << FACT_BITS) - 1),
         ]);
-        summary.extend_from_slice(&self.bytes.to_be_bytes());
+        summary.extend(&self.bytes.to_be_bytes());
         self.expires_at_ms()
-            .inspect(|at_ms| summary.extend_from_slice(&at_ms.to_be_bytes()));
+            .inspect(|at_ms| summary.extend(&at_ms.to_be_bytes()));
         summary
     }
 

@@ -39,7 +39,7 @@ fn connected(is_inline: bool) -> Bench {
     if is_inline {
         bench.state.allow_inline_sessions();
     }
-    bench.run(Command::connect(connect("c", CONNECTION), 3, 7));
+    bench.run(Command::connect_within(connect("c", CONNECTION), 3));
     bench
 }
 
@@ -100,13 +100,12 @@ fn a_clean_connection_is_one_record_or_none() {
     let mut bench = Bench::new();
     bench.state.allow_inline_sessions();
     let clean = || {
-        Command::connect(
+        Command::connect_within(
             ConnectCommand {
                 session_expiry_interval_s: 0,
                 ..connect("c", CONNECTION)
             },
             3,
-            7,
         )
     };
     bench.run(clean());
@@ -309,7 +308,7 @@ fn command(bench: &Bench, client: &str, (kind, a, b): (u8, u8, u8)) -> Command {
                 discard_oldest: b & 6 == 0,
                 ..connect(client, on(1, 1, bench.index))
             };
-            Command::connect(connect, [1, 50, 50, 900][usize::from(b >> 6)], 7)
+            Command::connect_within(connect, [1, 50, 50, 900][usize::from(b >> 6)])
         }
         3 => Command::Disconnect {
             client: client.into(),

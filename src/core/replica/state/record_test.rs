@@ -17,7 +17,7 @@ fn full() -> Bench {
         will: Some(will("w", 5)),
         ..connect("c", connection)
     });
-    bench.run(Command::connect(connect("b", on(1, 1, 2)), 3, 3));
+    bench.run(Command::connect_within(connect("b", on(1, 1, 2)), 3));
     let subscriptions = vec![subscription("t", QoS::ExactlyOnce)];
     bench.run(Command::Subscribe {
         client: client.clone(),

@@ -168,8 +168,6 @@ pub struct ServerContext {
     outbox_consumers: OnceLock<Vec<ConsumerMailbox>>,
     arbiters: OnceLock<Vec<ArbiterHandle>>,
     next_connection: AtomicU64,
-    // Only the released API uses the fields below.
-    pub(crate) next_member: AtomicUsize,
 }
 
 impl ServerContext {
@@ -227,7 +225,6 @@ impl ServerContext {
             outbox_consumers: OnceLock::new(),
             arbiters: OnceLock::new(),
             next_connection: AtomicU64::new(1),
-            next_member: AtomicUsize::new(0),
         }
     }
 

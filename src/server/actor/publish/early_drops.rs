@@ -103,7 +103,7 @@ impl EarlyDrops {
         if indexes.is_empty() {
             return;
         }
-        self.receivers.extend_from_slice(&indexes);
+        self.receivers.extend(&indexes);
         self.receivers.sort();
         self.without_memory = indexes.into();
         self.has_stored_reports = has_stored_reports;

@@ -45,7 +45,7 @@ use std::sync::Arc;
 
 use bytestring::ByteString;
 use futures_util::future::OptionFuture;
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use crate::actor::context::ServerContext;
 use crate::actor::context::live::LIVE_ARBITER;
@@ -168,7 +168,7 @@ pub(crate) fn post_directly(
             unstored_connection(message, only).filter(|connection| node.is_local(connection.key()))
         && let Some(hub) = node.hub_of(connection.connection)
     {
-        let targets = LocalTargets::from_buf([local_target(message, only, connection.connection)]);
+        let targets = LocalTargets::from([local_target(message, only, connection.connection)]);
         hub.post(HubItem::Publish {
             message: Arc::clone(message),
             targets,
@@ -469,7 +469,7 @@ impl Plan {
         let arbiter = connection.arbiter();
         match self.local.iter_mut().find(|(a, _)| *a == arbiter) {
             Some((_, targets)) => targets.push(target),
-            None => self.local.push((arbiter, smallvec![target])),
+            None => self.local.push((arbiter, SmallVec::from([target]))),
         }
         true
     }

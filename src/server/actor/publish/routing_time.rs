@@ -6,7 +6,7 @@
 
 use std::cell::Cell;
 
-use smallvec::smallvec;
+use smallvec::SmallVec;
 
 use crate::cluster::clock::wall_ns;
 use crate::mqtt::{Message, SubscriptionIds};
@@ -44,7 +44,7 @@ fn stamp(message: &Message) -> SubscriptionIds {
     let now_ns = after(LAST_NS.get(), wall_ns());
     LAST_NS.set(now_ns);
     let since_ns = now_ns.saturating_sub(message.received_at_ms.saturating_mul(1_000_000));
-    smallvec![u32::try_from(since_ns).unwrap_or(u32::MAX)]
+    SmallVec::from([u32::try_from(since_ns).unwrap_or(u32::MAX)])
 }
 
 /// Keeps the times of one thread distinct, unless the clock was set back.

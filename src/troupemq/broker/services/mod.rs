@@ -21,9 +21,9 @@ pub(super) use rest::start_admin;
 use super::admin::NodeAdmin;
 use super::health::NodeHealth;
 use super::sample::Sampler;
-use crate::edge::rest::ApiServer;
 use crate::listener::open_files::FileBudget;
 use crate::service::{ServiceContext, StartError};
+use troupemq_http::rest::ApiServer;
 
 /// The parts of the broker that the REST API uses.
 pub(super) struct Parts {

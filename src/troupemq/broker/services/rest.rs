@@ -17,11 +17,11 @@ use super::Parts;
 use crate::broker::reachable;
 use crate::config::settings::{HttpListenerKind, PersistenceMode, RestApiSettings};
 use crate::config::{Config, Settings};
-use crate::edge::admin::{Admin, AdminSettings};
-use crate::edge::console::{self, Sources};
-use crate::edge::rest::{self, Access, Api, ApiServer, Listener, LocalApi, Monitoring};
 use crate::internal_client::InternalClient;
 use crate::service::{ServiceContext, StartError};
+use troupemq_http::admin::{Admin, AdminSettings};
+use troupemq_http::console::{self, Sources};
+use troupemq_http::rest::{self, Access, Api, ApiServer, Listener, LocalApi, Monitoring};
 
 /// In the data directory.
 const FOLDER: &str = "admin";
@@ -106,7 +106,7 @@ pub(super) async fn start(
         },
     );
     let mut modules = vec![
-        crate::edge::backup::start(context),
+        troupemq_http::backup::start(context),
         rest::channel_routes(Arc::new(channels::KubeMq::new(context))),
     ];
     // Without a listener, the console records nothing that its routes could show.

@@ -1,8 +1,8 @@
 //! Starts the SSE server.
 
-use crate::edge::sse::{self, SseSettings};
 use crate::listener::open_files::FileBudget;
 use crate::service::{ServiceContext, StartError};
+use troupemq_http::sse::{self, SseSettings};
 
 pub(super) fn start(context: &ServiceContext, files: FileBudget) -> Result<(), StartError> {
     // Also without `<sse>`, because other nodes call it, for streams and for corrections.

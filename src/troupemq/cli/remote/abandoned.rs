@@ -7,7 +7,7 @@ use serde::Deserialize;
 use super::api::{Api, LONG, parse};
 use super::output::{self, or_dash, table, time};
 use super::{Error, period};
-use crate::edge::rest::model::Timestamp;
+use troupemq_http::rest::model::Timestamp;
 
 // No doc comment: clap would use it as the description of the command.
 #[derive(Debug, Args)]

@@ -12,8 +12,8 @@ use super::diagnosis::{Check, Why};
 use super::output::{self, or_dash, table, time, visible};
 use super::queue::{self, Peek};
 use super::reauthorize::Reauthorize;
-use crate::edge::console::model::{ClientEvent, ClientEventType};
-use crate::edge::rest::model::{
+use troupemq_http::console::model::{ClientEvent, ClientEventType};
+use troupemq_http::rest::model::{
     ClientDetails, ClientItem, MessageView, QosName, Subscription, Timestamp,
 };
 

@@ -12,7 +12,7 @@ use super::api::{Api, CommonArgs, LONG, parse, segment};
 use super::output;
 use super::queue::{self, Peek};
 use crate::cli::write_line;
-use crate::edge::rest::model::Connector;
+use troupemq_http::rest::model::Connector;
 
 #[derive(Debug, Args)]
 #[command(after_long_help = EXAMPLES)]

@@ -9,7 +9,7 @@ use super::api::{Api, parse, segment};
 use super::output::{self, table, time, visible};
 use super::users::{RULE_TITLES, rule_row};
 use super::{Error, period};
-use crate::edge::rest::model::Timestamp;
+use troupemq_http::rest::model::Timestamp;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]

@@ -11,8 +11,8 @@ use super::Error;
 use super::api::{CommonArgs, LONG, parse, segment};
 use super::download::Download;
 use super::output::{self, or_dash, time};
-use crate::edge::console::model::{UndeliveredKind, UndeliveredReason};
-use crate::edge::rest::model::{AuditEntry, DiagnosticArchive, LogLevel};
+use troupemq_http::console::model::{UndeliveredKind, UndeliveredReason};
+use troupemq_http::rest::model::{AuditEntry, DiagnosticArchive, LogLevel};
 
 const ARCHIVES: &str = "management/diagnostic-archives";
 const LOG_LEVEL: &str = "management/log-level";

@@ -7,7 +7,7 @@ use reqwest::Method;
 use reqwest::blocking::Response;
 
 use super::api::Api;
-use crate::edge::console::model::decode_payload;
+use troupemq_http::console::model::decode_payload;
 
 /// Yields the payload of each message, until the node ends the subscription or is lost.
 pub(in crate::cli) struct Payloads(Lines<BufReader<Response>>);

@@ -20,7 +20,7 @@ use crate::cli::Command;
 use crate::cli::cluster::{self, ClusterCommand};
 use crate::cli::node::BanCommand;
 use crate::cli::program::{AddedCommand, Invocation};
-use crate::edge::rest::model::{
+use troupemq_http::rest::model::{
     BanRequest, BanResponse, ClusterWithZones, CommandResponse, Timestamp,
 };
 

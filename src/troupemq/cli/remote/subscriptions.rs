@@ -8,7 +8,7 @@ use super::api::{CommonArgs, page_size, parse, segment};
 use super::client::{qos, state};
 use super::output::{self, or_dash, table};
 use super::queue::{self, Peek};
-use crate::edge::rest::model::{QosName, SharedMember, SharedSubscription};
+use troupemq_http::rest::model::{QosName, SharedMember, SharedSubscription};
 
 const SHARED: &str = "mqtt/shared-subscriptions";
 const SHARED_TITLES: [&str; 4] = ["SUBSCRIPTION", ">CONNECTED", ">QUEUED", ">SIZE"];

@@ -14,10 +14,10 @@ use serde_json::Value;
 use super::Error;
 use super::api::{Api, ApiArgs, parse};
 use super::output::{self, duration, or_dash, table, time, visible};
-use crate::edge::console::model::{
+use troupemq_http::console::model::{
     Failover, FailoverCause, Health, NodeState, Overview, OverviewNode, Reading,
 };
-use crate::edge::rest::model::{MemoryReport, Timestamp, escape_json};
+use troupemq_http::rest::model::{MemoryReport, Timestamp, escape_json};
 
 /// The timeline's resolution.
 const RESOLUTION_MS: u64 = 50;

@@ -21,7 +21,7 @@ use super::output::{self, or_dash, table, time, visible};
 use crate::auth::certificate::fingerprint;
 use crate::cli::write_line;
 use crate::config::tls::{ClientCertificate, signed_content};
-use crate::edge::rest::model::Timestamp;
+use troupemq_http::rest::model::Timestamp;
 
 const USERS: &str = "access/users";
 const ROLES: &str = "access/roles";

@@ -14,7 +14,7 @@ use crate::mqtt::codec::{
 use crate::mqtt::packet::{Connect, Packet, PacketId, Publish};
 use crate::mqtt::{Delivery, ProtocolVersion, QoS, ReasonCode, Source, UserProperties};
 use crate::session::{AckOutcome, Effect, Registered, SessionSettings, Ticket};
-use crate::signal::Initiator;
+use troupemq_core::signal::Initiator;
 
 /// Maximum pending requests for a caller that respects `wants_input`: the number at which input
 /// stops, plus one from the last packet.

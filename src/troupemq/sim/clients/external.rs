@@ -12,7 +12,7 @@ use rand::{RngExt, SeedableRng};
 use crate::consumer::{ConsumerSpec, Failure, Item, Sink, Verdict, Written};
 use crate::internal_client::InternalClient;
 use crate::mqtt::QoS;
-use crate::signal::DropReason;
+use troupemq_core::signal::DropReason;
 
 use crate::sim::clients::payload;
 use crate::sim::oracle::Oracle;

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::mqtt::QoS;
-use crate::signal::removal::RemovalReason;
+use troupemq_core::signal::removal::RemovalReason;
 
 use super::{Ending, Published, matches};
 use crate::sim::clients::workload::{Profile, Role};

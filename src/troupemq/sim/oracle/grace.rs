@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 
 use crate::mqtt::QoS;
-use crate::signal::shortage::Shortage;
+use troupemq_core::signal::shortage::Shortage;
 
 use super::Published;
 use super::lifetime::Lifetimes;

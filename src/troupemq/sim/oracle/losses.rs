@@ -3,8 +3,8 @@
 use parking_lot::Mutex;
 
 use crate::actor::context::observers::Observer;
-use crate::signal::shortage::Shortage;
-use crate::signal::{Receiver, Signal};
+use troupemq_core::signal::shortage::Shortage;
+use troupemq_core::signal::{Receiver, Signal};
 use crate::sim::clients::payload;
 
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -37,9 +37,9 @@ use std::sync::Arc;
 
 use crate::mqtt::packet::Publish;
 use crate::mqtt::{Message, QoS, ReasonCode};
-use crate::signal::DropReason;
-use crate::signal::removal::RemovalReason;
-use crate::signal::shortage::Shortage;
+use troupemq_core::signal::DropReason;
+use troupemq_core::signal::removal::RemovalReason;
+use troupemq_core::signal::shortage::Shortage;
 
 use crate::sim::clients::payload;
 use crate::sim::clients::workload::{

@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 
 use crate::actor::context::observers::{Observer, Seen};
 use crate::replica::ShardId;
-use crate::signal::removal::{Removal, RemovalReason};
+use troupemq_core::signal::removal::{Removal, RemovalReason};
 
 /// A log entry, a queue and a reason. It is the same on every node.
 pub type RemovalKey = ((ShardId, u64), String, RemovalReason);

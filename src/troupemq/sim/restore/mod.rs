@@ -13,10 +13,10 @@ use rand::RngExt;
 
 use crate::actor::ServerContext;
 use crate::cluster::Cluster;
-use crate::edge::backup::in_memory;
 use crate::replica::backup::{Cut, Exporter, Item};
 use crate::replica::channel::{ChannelKey, Pattern};
 use crate::replica::{ShardId, State};
+use troupemq_http::backup::in_memory;
 
 use crate::sim::Options;
 use crate::sim::machine::node::SHARDS;

@@ -3,10 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::edge::backup::in_memory::Restored;
-use crate::edge::backup::model::{ItemKind, LeftOutReason};
 use crate::replica::backup::Item;
 use crate::replica::consumer;
+use troupemq_http::backup::in_memory::Restored;
+use troupemq_http::backup::model::{ItemKind, LeftOutReason};
 
 use super::workload::{EXPIRING, owns};
 use crate::sim::oracle::Oracle;

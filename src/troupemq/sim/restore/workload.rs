@@ -9,7 +9,6 @@ use crate::actor::ServerContext;
 use crate::cluster::Cluster;
 use crate::cluster::clock::wall_ms;
 use crate::cluster::random::random;
-use crate::edge::backup::model::ItemKind;
 use crate::mqtt::packet::{PacketId, RetainHandling, SubscriptionOptions};
 use crate::mqtt::{GroupId, Message, Origin, QoS, SubscriptionFilter, SubscriptionIds};
 use crate::replica::channel::{
@@ -18,7 +17,8 @@ use crate::replica::channel::{
 use crate::replica::command::{SubscriptionRecord, TakeOver, WillRecord};
 use crate::replica::consumer::{self, ConsumerAction, ConsumerCommand, Declaration};
 use crate::replica::{Command, ConnectCommand, ConnectionRef, ShardId, Target};
-use crate::signal::{ConnectionFacts, Initiator};
+use troupemq_core::signal::{ConnectionFacts, Initiator};
+use troupemq_http::backup::model::ItemKind;
 
 use super::oracle::Fact;
 

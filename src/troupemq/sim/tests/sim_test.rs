@@ -7,7 +7,7 @@ use troupemq_core::fault_injection::{
     inject_routing_fault, inject_serving_fault,
 };
 
-use crate::signal::removal::RemovalReason;
+use troupemq_core::signal::removal::RemovalReason;
 use crate::sim::plan::shards_for;
 use crate::sim::*;
 
@@ -237,7 +237,6 @@ fn kills_expose_each_fault_in_queues_and_stores() {
             ChannelFault::CursorSkips | ChannelFault::CursorRepeats => "got sequence",
             ChannelFault::TagsNotStored => "and is now",
             ChannelFault::SentEventsForgotten => "never processed event",
-            other => panic!("{other:?} has no invariant"),
         };
         inject_channel_fault(Some(*fault));
         let failure = |seed| run_scenario(seed, Scenario::Channels, &aimed_options(None)).failure;
@@ -333,7 +332,6 @@ fn hashed_groups_and_tenants_expose_each_fault_in_routing() {
             RoutingFault::NewestOfKeyFirst => (Scenario::HashedGroups, "arrived after"),
             RoutingFault::PrefixInLowerCase => (Scenario::Tenants, "from outside the tenant"),
             RoutingFault::SessionKeyWithoutPrefix => (Scenario::Tenants, "session of another"),
-            other => panic!("{other:?} has no invariant"),
         };
         inject_routing_fault(Some(*fault));
         let failure = |seed| run_scenario(seed, scenario, &aimed_options(None)).failure;
@@ -450,7 +448,6 @@ fn stalled_disks_and_firewalls_expose_each_fault_in_serving_leases() {
             ServingFault::CatchUpEndsByTimer => (Scenario::StalledDisk, "acknowledged with 0x10"),
             ServingFault::LaggingNodeNotExcluded => (Scenario::StalledDisk, "delayed by the nodes"),
             ServingFault::RefusalEndsLease => (Scenario::Resets, "acknowledged with 0x10"),
-            other => panic!("{other:?} has no invariant"),
         };
         inject_serving_fault(Some(*fault));
         let found = AIMED_SEEDS.into_iter().find(|seed| {

@@ -90,13 +90,12 @@ fn discard_oldest_frees_bytes_but_spares_messages_in_flight() {
         sizes.map(|(topic, bytes)| dropped(&mut bench, topic, bytes)),
         expected
     );
-    bench.run(Command::connect(
+    bench.run(Command::connect_within(
         ConnectCommand {
             discard_oldest: true,
             ..connect("c", on(1, 1, 2))
         },
         1,
-        5,
     ));
     assert_eq!(
         [("g", 300), ("h", 600)].map(|(topic, bytes)| dropped(&mut bench, topic, bytes)),

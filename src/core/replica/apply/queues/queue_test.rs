@@ -115,7 +115,7 @@ fn a_small_receive_maximum_limits_the_messages_that_may_be_in_flight() {
         discard_oldest: true,
         ..connect("c", FIRST)
     };
-    bench.run(Command::connect(command.clone(), 2, 3));
+    bench.run(Command::connect_within(command.clone(), 2));
     for topic in ["a", "b", "c", "d", "e"] {
         bench.enqueue("c", &message(topic));
     }
@@ -139,32 +139,17 @@ fn a_small_receive_maximum_limits_the_messages_that_may_be_in_flight() {
         connection: 2,
         ..FIRST
     };
-    bench.run(Command::connect(
+    bench.run(Command::connect_within(
         ConnectCommand {
             connection: second,
             ..command
         },
         65_535,
-        3,
     ));
     assert_eq!(bench.state.session("c").unwrap().window(), IN_FLIGHT_MAX);
     assert_eq!(
         bench.reloaded().session("c").unwrap().window(),
         IN_FLIGHT_MAX
-    );
-}
-
-#[test]
-fn a_small_window_is_encoded_only_from_cluster_version_3() {
-    let since = |window, level| Command::connect(connect("c", FIRST), window, level).since();
-    assert_eq!(
-        (
-            since(2, 3),
-            since(2, 2),
-            since(IN_FLIGHT_MAX, 3),
-            since(usize::MAX, 3)
-        ),
-        (3, 2, 2, 2)
     );
 }
 
@@ -927,7 +912,7 @@ fn a_message_to_retain_is_found_in_the_outbox_until_it_is_cut_and_after_a_restar
 #[test]
 fn a_qos_2_message_sent_beyond_the_window_does_not_expire_with_or_without_a_restart() {
     let mut bench = Bench::new();
-    bench.run(Command::connect(connect("c", FIRST), 2, 3));
+    bench.run(Command::connect_within(connect("c", FIRST), 2));
     let Target::Session {
         client,
         retain,
@@ -961,16 +946,15 @@ fn a_qos_2_message_sent_beyond_the_window_does_not_expire_with_or_without_a_rest
 }
 
 #[test]
-fn a_large_window_is_shielded_and_resent_from_cluster_version_7() {
-    for (version, window) in [(6, IN_FLIGHT_MAX), (7, 200)] {
+fn a_large_window_is_shielded_and_resent() {
+    for window in [IN_FLIGHT_MAX, 200] {
         let mut bench = Bench::new();
         let command = ConnectCommand {
             queue_limit: 300,
             discard_oldest: true,
             ..connect("c", FIRST)
         };
-        let command = Command::connect(command, 200, version);
-        assert!(command.since() <= version);
+        let command = Command::connect_within(command, window);
         bench.run(command);
         for number in 0..300 {
             bench.enqueue("c", &message(&number.to_string()));

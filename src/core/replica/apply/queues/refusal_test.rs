@@ -10,8 +10,8 @@ use crate::replica::records::encode;
 use crate::replica::testing::{Bench, Disk, connect, group, message, on, to_session};
 use crate::replica::{Command, Event, Extension, Target, since};
 
-fn refusal() -> Refusal {
-    Refusal::new(0x99, Some("not an image".into()))
+fn refusal() -> DeliveryRefusal {
+    DeliveryRefusal::new(0x99, Some("not an image".into()))
 }
 
 fn command(connection: ConnectionRef, group: Option<GroupId>) -> Extension {
@@ -24,7 +24,7 @@ fn command(connection: ConnectionRef, group: Option<GroupId>) -> Extension {
     }
 }
 
-fn reports(bench: &mut Bench, command: Extension) -> Vec<(Receiver, (Refusal, Message))> {
+fn reports(bench: &mut Bench, command: Extension) -> Vec<(Receiver, (DeliveryRefusal, Message))> {
     let report = |event| {
         let Event::Outbox { event, .. } = event else {
             return None;
@@ -32,7 +32,10 @@ fn reports(bench: &mut Bench, command: Extension) -> Vec<(Receiver, (Refusal, Me
         let OutboxEvent::Dropped(dropped) = &*event else {
             return None;
         };
-        Some((dropped.receiver.clone(), Refusal::split(dropped).unwrap()))
+        Some((
+            dropped.receiver.clone(),
+            DeliveryRefusal::split(dropped).unwrap(),
+        ))
     };
     let (_, events) = bench.run(command.into());
     events.into_iter().filter_map(report).collect()
@@ -104,7 +107,7 @@ fn the_command_needs_version_11_and_it_and_the_mark_keep_their_encoding() {
     );
     assert_eq!(Command::from(command).since(), since::REFUSED_DELIVERIES);
     for (text, value) in [(None, "128"), (Some(""), "128 "), (Some("a b"), "128 a b")] {
-        let refusal = Refusal::new(0x80, text.map(ByteString::from));
+        let refusal = DeliveryRefusal::new(0x80, text.map(ByteString::from));
         let dropped = Dropped {
             message: refusal.mark(message("t")),
             qos: QoS::AtLeastOnce,
@@ -115,6 +118,6 @@ fn the_command_needs_version_11_and_it_and_the_mark_keep_their_encoding() {
         };
         let mark = ("\0refusal".into(), value.into());
         assert_eq!(dropped.message.user_properties.last(), Some(&mark));
-        assert_eq!(Refusal::split(&dropped).unwrap().0, refusal);
+        assert_eq!(DeliveryRefusal::split(&dropped).unwrap().0, refusal);
     }
 }

@@ -5,7 +5,6 @@ use crate::mqtt::packet::PacketId;
 use crate::mqtt::{QoS, ReasonCode};
 use crate::replica::command::{Command, ConnectCommand, TakeOver};
 use crate::replica::event::{Event, Outcome};
-use crate::replica::since;
 use crate::replica::testing::{
     Bench, connect, disconnect, filter, message, on, outbox_of, subscription, to_session, will,
 };
@@ -110,26 +109,21 @@ fn lifecycle_events_are_raised_only_where_wanted() {
 #[test]
 fn lifecycle_events_without_subscribers_are_reported_and_not_stored() {
     let mut bench = Bench::new();
-    let unheard = |command: Command| command.bypassing_outbox(since::OUTBOX_BYPASS);
+    let unheard = |command: Command| Command::Unheard(Box::new(command));
     let mut end = disconnect("c", FIRST, true);
     for (command, reported) in [
         (
-            Command::connect(connect("c", FIRST), 7, 4),
+            Command::connect_within(connect("c", FIRST), 7),
             vec!["Connected", "Unheard"],
         ),
         (end.clone(), vec!["Unheard", "Disconnected"]),
     ] {
-        assert_eq!(
-            command.clone().bypassing_outbox(since::OUTBOX_BYPASS - 1),
-            command,
-            "the release before could not read it"
-        );
         let (_, events) = bench.run(unheard(command));
         assert_eq!((names(&events), outbox_of(&events)), (reported, Vec::new()));
     }
     // A client that subscribes in between gets the disconnect event, although the connect event
     // bypassed the outbox.
-    bench.run(unheard(Command::connect(connect("c", SECOND), 7, 4)));
+    bench.run(unheard(Command::connect_within(connect("c", SECOND), 7)));
     end = disconnect("c", SECOND, false);
     assert_eq!(outbox_of(&bench.run(end).1), ["-c CLIENT 0"]);
     // A Will has its own subscribers, so it still goes through the outbox.
@@ -137,7 +131,7 @@ fn lifecycle_events_without_subscribers_are_reported_and_not_stored() {
         will: Some(will("w", 0)),
         ..connect("c", FIRST)
     };
-    bench.run(unheard(Command::connect(wills, 7, 4)));
+    bench.run(unheard(Command::connect_within(wills, 7)));
     assert_eq!(
         outbox_of(&bench.run(unheard(disconnect("c", FIRST, true))).1),
         ["publish w"]
@@ -791,32 +785,4 @@ fn a_connection_whose_node_did_not_answer_is_reported_as_lost_and_not_as_taken_o
         ["+c"],
         "its end was already reported"
     );
-}
-
-#[test]
-fn a_lost_connection_is_one_taken_over_to_members_of_a_release_that_knows_no_other() {
-    for (level, take_over, since) in [
-        (2, TakeOver::Settled(Some(FIRST)), 2),
-        (3, TakeOver::Lost(FIRST), 3),
-    ] {
-        for window in [1, 1000] {
-            let lost = ConnectCommand {
-                take_over: TakeOver::Lost(FIRST),
-                ..connect("c", SECOND)
-            };
-            let command = Command::connect(lost, window, level);
-            assert_eq!(
-                (command.connecting().unwrap().take_over, command.since()),
-                (take_over, since.max(command_kind_since(&command)))
-            );
-        }
-    }
-}
-
-fn command_kind_since(command: &Command) -> u16 {
-    if matches!(command, Command::ConnectWithin { .. }) {
-        3
-    } else {
-        2
-    }
 }

@@ -9,7 +9,7 @@ use crate::actor::client::Client;
 use crate::actor::mailbox::patterns::Exchange;
 use crate::mqtt::packet::PacketId;
 use crate::mqtt::{Message, ReasonCode};
-use crate::replica::channel::{ChannelCommand, ChannelOutcome, DurableCommand, GrammarRefusal};
+use crate::replica::channel::{ChannelCommand, ChannelOutcome, ChannelRefusal, DurableCommand};
 use crate::replica::{Command, Outcome};
 use crate::session::Ticket;
 use crate::session::kubemq::Pattern;
@@ -82,7 +82,7 @@ impl Client {
                     client.deliver_reply(&message);
                 }
                 (
-                    Ok(Outcome::Channel(ChannelOutcome::Refused(GrammarRefusal::UnknownHolder))),
+                    Ok(Outcome::Channel(ChannelOutcome::Refused(ChannelRefusal::UnknownHolder))),
                     _,
                 ) => {} // `Close` will follow
                 _ => client.answer_once(ticket, ReasonCode::ServerBusy),

@@ -72,7 +72,6 @@ impl Client {
                     .stored_session(client)
                     .filter(|session| session.connection == Some(connection))
                     .map(|_| state.read_queue(client, after, 1))?,
-                _ => return None,
             };
             let fetch = state.fetch_after(owner.clone(), (after, 1), 0);
             Some(QueueRead { fetch, ..read })

@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
-use crate::edge::rest::model::{
-    Channel, ChannelMessage, ChannelType, PayloadEncoding, Timestamp, UserProperty,
-};
-use crate::edge::rest::{ApiError, ChannelAdmin, Pending};
 use crate::kubemq::patterns::channels::{
     ChannelError, ChannelInfo, Channels, Content, ErrorKind, Pattern,
 };
 use crate::kubemq::patterns::store::Start;
 use crate::kubemq::settings::KubeMqSettings;
 use crate::service::ServiceContext;
+use troupemq_http::rest::model::{
+    Channel, ChannelMessage, ChannelType, PayloadEncoding, Timestamp, UserProperty,
+};
+use troupemq_http::rest::{ApiError, ChannelAdmin, Pending};
 
 /// A look into a queue reads at most this much, or one message.
 const PEEK_BYTES_MAX: usize = 4 * 1024 * 1024;

@@ -12,10 +12,10 @@ use crate::broker::admin::NodeAdmin;
 use crate::broker::sample::Sampler;
 use crate::broker::services::Parts;
 use crate::config::Config;
-use crate::edge::admin::{ClusterCommand, NodeControl};
-use crate::edge::rest::model::{ClusterWithZones, CommandResponse};
 use crate::sys_topics::SysTopicsSettings;
 use crate::telemetry::Metrics;
+use troupemq_http::admin::{ClusterCommand, NodeControl};
+use troupemq_http::rest::model::{ClusterWithZones, CommandResponse};
 
 /// Files about the process and its machine. None holds arguments or environment variables.
 const SYSTEM_FILES: [&str; 5] = [

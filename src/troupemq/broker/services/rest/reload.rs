@@ -10,8 +10,8 @@ use troupemq_server::reload::ReloadStatus;
 use crate::actor::ServerContext;
 use crate::config::settings::{OidcSettings, RestApiSettings};
 use crate::config::{self, Config};
-use crate::edge::rest::Access;
 use crate::service::ServiceContext;
+use troupemq_http::rest::Access;
 
 /// The settings that a reload applies, as `config check` names them.
 const RELOADED: [&str; 4] = [API_AUTH, API_HOSTS, API_PROXIES, KEEP_ALIVE];
