@@ -6,8 +6,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use troupemq_load::{ Common, ConnectPace, ConnectPlan, Mark, Observer, Plan, Scene, TargetPlan,
-};
+use troupemq_load::{Common, ConnectPace, ConnectPlan, Mark, Observer, Plan, Scene, TargetPlan};
 
 use super::analyst::{Analyst, SESSION_S};
 use super::settings::{Settings, addon};

@@ -39,7 +39,12 @@ impl Client {
         };
         let runtime = new_runtime().expect("a runtime");
         let mut client = runtime
-            .block_on(troupemq_load::Client::open(&target(server), 0, id, &session))
+            .block_on(troupemq_load::Client::open(
+                &target(server),
+                0,
+                id,
+                &session,
+            ))
             .expect("a connection");
         client.inbox.grow_to(INBOX_BYTES);
         let window = usize::from(client.receive_maximum);
@@ -58,7 +63,12 @@ impl Client {
     pub fn is_served(server: SocketAddr) -> bool {
         let runtime = new_runtime().expect("a runtime");
         runtime
-            .block_on(troupemq_load::Client::open(&target(server), 0, "", &Session::CLEAN))
+            .block_on(troupemq_load::Client::open(
+                &target(server),
+                0,
+                "",
+                &Session::CLEAN,
+            ))
             .is_ok()
     }
 

@@ -5,7 +5,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use troupemq_load::{ Common, FlowPlan, Mark, NoObserver, Observer, Outcome, PatternPlan, PatternScene, Plan,
+use troupemq_load::{
+    Common, FlowPlan, Mark, NoObserver, Observer, Outcome, PatternPlan, PatternScene, Plan,
     ReplayPlan, Scene, Shape, TargetPlan,
 };
 use troupemq_mqtt::QoS;

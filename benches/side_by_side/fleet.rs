@@ -255,9 +255,10 @@ impl Meter {
 
 impl Observer for Meter {
     fn at(&mut self, mark: Mark) -> Result<(), troupemq_load::Failure> {
-        self.read(mark).map_err(|error| troupemq_load::Failure::Local {
-            what: "stop or sample a node",
-            reason: error.to_string(),
-        })
+        self.read(mark)
+            .map_err(|error| troupemq_load::Failure::Local {
+                what: "stop or sample a node",
+                reason: error.to_string(),
+            })
     }
 }

@@ -207,10 +207,11 @@ impl Meter<'_> {
 
 impl Observer for Meter<'_> {
     fn at(&mut self, mark: Mark) -> Result<(), troupemq_load::Failure> {
-        self.read(mark).map_err(|error| troupemq_load::Failure::Local {
-            what: "sample the nodes",
-            reason: error.to_string(),
-        })
+        self.read(mark)
+            .map_err(|error| troupemq_load::Failure::Local {
+                what: "sample the nodes",
+                reason: error.to_string(),
+            })
     }
 }
 

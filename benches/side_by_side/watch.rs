@@ -303,9 +303,10 @@ impl<'a> Stage<'a> {
 
 impl Observer for Stage<'_> {
     fn at(&mut self, mark: Mark) -> Result<(), troupemq_load::Failure> {
-        self.sample(mark).map_err(|error| troupemq_load::Failure::Local {
-            what: "sample the broker",
-            reason: error.to_string(),
-        })
+        self.sample(mark)
+            .map_err(|error| troupemq_load::Failure::Local {
+                what: "sample the broker",
+                reason: error.to_string(),
+            })
     }
 }

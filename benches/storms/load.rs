@@ -3,8 +3,9 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use troupemq_load::{ Common, ConnectPace, ConnectPlan, FlowPlan, Mark, Observer, OfflinePlan, Outcome, Plan,
-    Scene, Shape, TargetPlan, TlsPlan,
+use troupemq_load::{
+    Common, ConnectPace, ConnectPlan, FlowPlan, Mark, Observer, OfflinePlan, Outcome, Plan, Scene,
+    Shape, TargetPlan, TlsPlan,
 };
 use troupemq_mqtt::QoS;
 

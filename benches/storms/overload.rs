@@ -159,8 +159,13 @@ async fn storm_beside(
             CALM * 2,
         )
     };
-    let storming =
-        thread::spawn(move || play(target(server), Scene::Connect(plan), &mut troupemq_load::NoObserver));
+    let storming = thread::spawn(move || {
+        play(
+            target(server),
+            Scene::Connect(plan),
+            &mut troupemq_load::NoObserver,
+        )
+    });
     let mut peak = 0;
     while !storming.is_finished() {
         peak = peak.max(user_bytes(trio));

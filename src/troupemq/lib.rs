@@ -23,9 +23,7 @@ use troupemq_core::replica;
 use troupemq_kubemq as kubemq;
 use troupemq_load as load;
 use troupemq_mqtt as mqtt;
-use troupemq_server::{
-    actor, addon, consumer, internal_client, listener, service, sys_topics,
-};
+use troupemq_server::{actor, addon, consumer, internal_client, listener, service, sys_topics};
 use troupemq_session::{self as session, auth};
 use troupemq_storage as storage;
 use troupemq_telemetry as telemetry;

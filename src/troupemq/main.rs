@@ -13,7 +13,7 @@ use troupemq::broker::{Broker, reachable};
 use troupemq::cli::program::{self, Invocation};
 use troupemq::cli::{self, Command, ConfigCommand, EXIT_CONFIG, PasswordCommand, StartArgs};
 use troupemq_cluster::clock::{aligned_deadline, sleep_until_aligned, start_tick};
-use troupemq_config::{Config};
+use troupemq_config::Config;
 use troupemq_http::Surface;
 use troupemq_server::listener::open_files;
 use troupemq_server::service::ServiceContext;

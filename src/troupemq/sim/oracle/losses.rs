@@ -3,9 +3,9 @@
 use parking_lot::Mutex;
 
 use crate::actor::context::observers::Observer;
+use crate::sim::clients::payload;
 use troupemq_core::signal::shortage::Shortage;
 use troupemq_core::signal::{Receiver, Signal};
-use crate::sim::clients::payload;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Loss {

@@ -7,9 +7,9 @@ use troupemq_core::fault_injection::{
     inject_routing_fault, inject_serving_fault,
 };
 
-use troupemq_core::signal::removal::RemovalReason;
 use crate::sim::plan::shards_for;
 use crate::sim::*;
+use troupemq_core::signal::removal::RemovalReason;
 
 #[test]
 #[cfg_attr(
