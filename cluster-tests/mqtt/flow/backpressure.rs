@@ -261,6 +261,24 @@ async fn a_lost_connection_pushes_no_held_message_into_a_full_queue() {
     reconnect_while_held(QoS::AtLeastOnce, true).await;
 }
 
+/// The connection ends before the queue is read, so the node has not yet seen it fill.
+#[tokio::test]
+async fn a_lost_connection_pushes_no_held_message_into_a_short_queue() {
+    let node = Node::ready(without_grace_period("<max-queue-size>20</max-queue-size>"));
+    let options = Options::v5("worker").persistent().manual_ack();
+    let _worker = subscriber(node.mqtt(), &options, "t").await;
+    let options = Options::v3("gateway").persistent();
+    let mut gateway = Client::connect(node.mqtt(), &options).await;
+    let messages = (1..=100).flat_map(|id| [0x32, 5, 0, 1, b't', 0, id]);
+    let malformed = [0, 0];
+    let burst: Vec<u8> = messages.chain(malformed).collect();
+    gateway.send_bytes(&burst).await.unwrap();
+    wait::until("the messages beyond the limit are counted", SOON, || {
+        (node.metric(NOT_STORED) + node.metric(DROPPED) >= 80.0).then_some(())
+    });
+    assert_eq!(node.metric(DROPPED), 0.0);
+}
+
 #[tokio::test]
 async fn a_lost_connection_keeps_no_identifier_of_a_held_message() {
     reconnect_while_held(QoS::ExactlyOnce, true).await;

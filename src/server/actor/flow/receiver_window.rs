@@ -287,14 +287,6 @@ impl ReceiverWindows {
             .map(|receiver| receiver.monitor.status())
     }
 
-    /// Whether a receiver's queue was short at its last reading.
-    pub(crate) fn wants_more(&self, receiver: ReceiverKey) -> bool {
-        self.monitors
-            .lock()
-            .get(&receiver)
-            .is_none_or(|it| it.monitor.wants_more(self.window()))
-    }
-
     /// Counts a message that was routed without an offer.
     pub(crate) fn count(&self, matches: &Matches, weight: u32) {
         for found in matches

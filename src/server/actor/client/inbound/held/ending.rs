@@ -15,7 +15,7 @@ use crate::mqtt::{Message, PublishRefusal, QoS};
 use crate::session::End;
 use crate::signal::Initiator;
 
-use super::{Backlog, Held, PublishRequest};
+use super::{Held, PublishRequest};
 
 /// A connection that still exists this long after a takeover flush routes its messages again. The
 /// other CONNECT may have been refused.
@@ -29,7 +29,7 @@ impl Client {
         }
         let since_ms = self.now.mono_ms;
         self.with_held(|client, held| {
-            client.offer_last(held, |_, _| false);
+            client.offer_last(held, false);
             held.paused_since_ms = Some(since_ms);
         });
         Self::after(TAKEOVER_WAIT, ctx, move |client, _| {
@@ -40,6 +40,8 @@ impl Client {
 
     /// Routes what may precede the client's Will. A client that publishes and closes at once may
     /// never resend, so its messages bypass backpressure, and a queue that drops one reports that.
+    /// A persistent session that lost its connection must resend. Its messages never bypass, because
+    /// they would take the places of acknowledged messages that are still on their way to the queue.
     pub(in crate::actor::client) fn route_held_before(&mut self, end: &End) {
         if !self.holds_messages() {
             return;
@@ -47,12 +49,7 @@ impl Client {
         debug_assert!(self.machine.is_closed(), "no acknowledgement can follow");
         let will_resend = end.initiator != Initiator::Client
             && self.identity.as_ref().is_some_and(|it| it.persistent);
-        self.with_held(|client, held| {
-            client.offer_last(held, |client, backlog| {
-                let windows = &client.local.node().limits.windows;
-                !will_resend || windows.wants_more(backlog.receiver)
-            });
-        });
+        self.with_held(|client, held| client.offer_last(held, !will_resend));
     }
 
     /// Counts the messages that are still held at the close as refused.
@@ -69,14 +66,13 @@ impl Client {
     }
 
     /// Routes each backlog ahead of other publishers, until a message must wait. Of the rest, it
-    /// routes those with QoS 0, and if the backlog `may_bypass`, all that store no identifier.
-    fn offer_last(&mut self, held: &mut Held, may_bypass: impl Fn(&Self, &Backlog) -> bool) {
+    /// routes those with QoS 0, and if the backlog `bypasses`, all that store no identifier.
+    fn offer_last(&mut self, held: &mut Held, bypasses: bool) {
         if held.paused_since_ms.is_some() {
             // The client's next connection may have published already.
             return;
         }
         for mut backlog in std::mem::take(&mut held.backlogs) {
-            let bypasses = may_bypass(self, &backlog);
             let mut waits = false;
             backlog.messages.retain(|(request, bytes, _)| {
                 waits = waits || self.route_alone(request, Some((true, &[]))).is_some();
