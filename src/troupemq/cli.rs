@@ -1,14 +1,12 @@
 //! The command line: argument definitions, and all commands except `start`.
 
 pub mod bench;
-pub mod cluster;
 pub mod health;
 mod help;
 pub mod import;
 mod init;
 mod local;
 pub mod mongodb;
-pub mod node;
 pub mod program;
 pub mod reference;
 pub mod remote;
@@ -59,11 +57,11 @@ pub enum Command {
     #[command(subcommand)]
     Storage(storage::StorageCommand),
     /// Inspect or manage the cluster through a local node
-    Cluster(cluster::ClusterArgs),
+    Cluster(remote::cluster::ClusterArgs),
     /// List, add or remove client bans
-    Ban(node::BanArgs),
+    Ban(remote::ban::BanArgs),
     /// Show the fullest queues
-    Queues(node::QueuesArgs),
+    Queues(remote::ban::QueuesArgs),
     /// Check a node's readiness or liveness over HTTP, for container health checks
     Health(health::HealthArgs),
     /// Check a configuration file or print the configuration reference

@@ -34,9 +34,9 @@ fn run_command(command: Command) -> ExitCode {
     match command {
         Command::Start(arguments) => start(&arguments),
         Command::Storage(command) => cli::storage::run(&command),
-        Command::Cluster(arguments) => cli::cluster::run(arguments),
-        Command::Ban(arguments) => cli::node::run_ban(arguments),
-        Command::Queues(arguments) => cli::node::run_queues(&arguments),
+        Command::Cluster(arguments) => cli::remote::cluster::run(arguments),
+        Command::Ban(arguments) => cli::remote::ban::run_ban(arguments),
+        Command::Queues(arguments) => cli::remote::ban::run_queues(&arguments),
         Command::Health(arguments) => cli::health::run(&arguments),
         Command::Config(ConfigCommand::Check { file }) => cli::run_config_check(&file),
         Command::Config(ConfigCommand::Reference) => cli::reference::run(),

@@ -3,8 +3,10 @@
 mod abandoned;
 mod api;
 mod backup;
+pub mod ban;
 mod channel;
 mod client;
+pub mod cluster;
 mod connector;
 mod diagnosis;
 mod download;

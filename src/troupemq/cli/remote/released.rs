@@ -12,13 +12,13 @@ use reqwest::Method;
 use serde_json::json;
 
 use super::api::{Api, ApiArgs, LONG, parse};
+use super::ban::BanCommand;
+use super::cluster::{self, ClusterCommand};
 use super::output::{self, or_dash, time};
 use super::{Error, RemoteCommand, exit_code};
 use crate::admin::protocol::WithDetails;
 use crate::admin::{self, Answer, listing};
 use crate::cli::Command;
-use crate::cli::cluster::{self, ClusterCommand};
-use crate::cli::node::BanCommand;
 use crate::cli::program::{AddedCommand, Invocation};
 use troupemq_http::rest::model::{
     BanRequest, BanResponse, ClusterWithZones, CommandResponse, Timestamp,
