@@ -1,13 +1,13 @@
 //! The command line: argument definitions, and all commands except `start`.
 
 pub mod bench;
+mod completions;
 pub mod health;
 mod help;
 pub mod import;
 mod init;
 mod local;
 pub mod mongodb;
-pub mod program;
 pub mod reference;
 pub mod remote;
 pub mod sections;
@@ -19,7 +19,7 @@ use std::num::NonZeroU32;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use clap::{Args, Parser, Subcommand};
+use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use rustix::termios;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::LevelFilter;
@@ -35,7 +35,7 @@ pub const EXIT_CONFIG: u8 = 2;
 ///
 /// Supports MQTT 3.1, 3.1.1 and 5.0 and reads HiveMQ's config.xml. The same program runs a single
 /// node or a cluster member.
-#[derive(Debug, Clone, PartialEq, Eq, Parser)]
+#[derive(Debug, Parser)]
 #[command(
     name = "troupemq",
     version,
@@ -48,7 +48,8 @@ pub struct Cli {
     pub command: Command,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Subcommand)]
+// No doc comment: clap would use it as the description of the program.
+#[derive(Debug, Subcommand)]
 pub enum Command {
     /// Start a node and run until SIGINT (Ctrl-C) or SIGTERM
     #[command(after_long_help = START_EXAMPLES)]
@@ -61,7 +62,7 @@ pub enum Command {
     /// List, add or remove client bans
     Ban(remote::ban::BanArgs),
     /// Show the fullest queues
-    Queues(remote::ban::QueuesArgs),
+    Queues(remote::queues::QueuesArgs),
     /// Check a node's readiness or liveness over HTTP, for container health checks
     Health(health::HealthArgs),
     /// Check a configuration file or print the configuration reference
@@ -74,6 +75,45 @@ pub enum Command {
     Bench(Box<bench::BenchArgs>),
     /// Print the version
     Version,
+    /// Print a shell completion script
+    Completions(completions::CompletionsArgs),
+    /// Diagnose Keep Alive: fault proxy, test client and capture analysis
+    Lab(Box<troupemq_lab::LabArgs>),
+    /// Replay the dead letters of the MongoDB sink
+    #[command(subcommand)]
+    Mongodb(mongodb::MongoCommand),
+    #[command(flatten)]
+    Remote(Box<remote::RemoteCommand>),
+    /// Write a first configuration, and print the next commands
+    Init(init::InitArgs),
+    /// Run three nodes on this machine, and try a failover
+    Local(local::LocalArgs),
+}
+
+impl Command {
+    /// `start` runs a node. It is in the binary, because it takes over the process and its signals.
+    pub fn run(self, start: fn(&StartArgs) -> ExitCode) -> ExitCode {
+        match self {
+            Self::Start(arguments) => start(&arguments),
+            Self::Storage(command) => storage::run(&command),
+            Self::Cluster(arguments) => remote::cluster::run(&arguments),
+            Self::Ban(arguments) => remote::ban::run(&arguments),
+            Self::Queues(arguments) => remote::queues::run(&arguments),
+            Self::Health(arguments) => health::run(&arguments),
+            Self::Config(ConfigCommand::Check { file }) => run_config_check(&file),
+            Self::Config(ConfigCommand::Reference) => reference::run(),
+            Self::Config(ConfigCommand::Import(arguments)) => import::run(&arguments),
+            Self::Password(PasswordCommand::Hash(arguments)) => run_password_hash(&arguments),
+            Self::Bench(arguments) => bench::run(&arguments),
+            Self::Version => run_version(),
+            Self::Completions(arguments) => completions::run(&arguments),
+            Self::Lab(arguments) => troupemq_lab::run(&arguments),
+            Self::Mongodb(command) => command.run(),
+            Self::Remote(command) => command.run(),
+            Self::Init(arguments) => init::run(&arguments),
+            Self::Local(arguments) => local::run(&arguments),
+        }
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
@@ -101,7 +141,7 @@ pub struct StartArgs {
     pub log: String,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Subcommand)]
+#[derive(Debug, Subcommand)]
 pub enum ConfigCommand {
     /// Check a config.xml and print the effective settings
     ///
@@ -122,6 +162,7 @@ pub enum ConfigCommand {
     /// command line, each with its type, range, default and meaning. This is the manual's reference
     /// for this version, as one page.
     Reference,
+    Import(import::ImportArgs),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Subcommand)]
@@ -213,13 +254,19 @@ Examples:
 
 /// Parses the process arguments. For `--help`, `--version` or a usage error, prints a message and
 /// exits. A usage error has exit status 2.
-pub fn parse() -> Cli {
-    Cli::parse()
+pub fn parse() -> Command {
+    Command::from_arg_matches(&definition().get_matches())
+        .unwrap_or_else(|error| error.format(&mut definition()).exit())
+}
+
+/// The definition of [`Cli`], with the grouped list of commands as its help.
+fn definition() -> clap::Command {
+    help::group_commands(Cli::command())
 }
 
 /// Checks a configuration file. Prints the effective settings to standard output, and errors and
 /// warnings to standard error.
-pub fn run_config_check(path: &Path) -> ExitCode {
+fn run_config_check(path: &Path) -> ExitCode {
     ExitCode::from(config_check(
         path,
         &config::process_env,
@@ -259,7 +306,7 @@ fn config_check(
 }
 
 /// Reads a password and prints its hash.
-pub fn run_password_hash(arguments: &HashArgs) -> ExitCode {
+fn run_password_hash(arguments: &HashArgs) -> ExitCode {
     let mut input = io::stdin().lock();
     let hidden = if input.is_terminal() {
         _ = write!(io::stderr(), "Password: ");
@@ -358,7 +405,7 @@ fn write_diagnostics(to: &mut impl Write, diagnostics: &[Diagnostic]) {
 }
 
 /// Prints the version.
-pub fn run_version() -> ExitCode {
+fn run_version() -> ExitCode {
     write_line(
         &mut io::stdout(),
         concat!("troupemq ", env!("CARGO_PKG_VERSION")),
@@ -390,7 +437,8 @@ fn log_filter(text: &str) -> Result<String, String> {
 
 #[cfg(test)]
 mod tests {
-    use clap::CommandFactory;
+    use std::assert_matches;
+
     use clap::error::ErrorKind;
 
     use super::*;
@@ -406,17 +454,16 @@ mod tests {
 
     #[test]
     fn start_has_defaults_and_takes_options() {
-        let start = |config: Option<&str>, data: &str, log: &str| {
-            Command::Start(StartArgs {
-                config: config.map(PathBuf::from),
-                data: data.into(),
-                log: log.to_owned(),
-            })
+        let start = |args: &[&str]| match parse_args(args).unwrap() {
+            Command::Start(arguments) => arguments,
+            other => panic!("{other:?}"),
         };
-        assert_eq!(
-            parse_args(&["start"]).unwrap(),
-            start(None, "./data", "info")
-        );
+        let expected = |config: Option<&str>, data: &str, log: &str| StartArgs {
+            config: config.map(PathBuf::from),
+            data: data.into(),
+            log: log.to_owned(),
+        };
+        assert_eq!(start(&["start"]), expected(None, "./data", "info"));
         let args = [
             "start",
             "--config",
@@ -427,19 +474,22 @@ mod tests {
             "info,troupemq::cluster=debug",
         ];
         assert_eq!(
-            parse_args(&args).unwrap(),
-            start(Some("c.xml"), "d", "info,troupemq::cluster=debug")
+            start(&args),
+            expected(Some("c.xml"), "d", "info,troupemq::cluster=debug")
         );
-        assert_eq!(parse_args(&["version"]).unwrap(), Command::Version);
-        let check = Command::Config(ConfigCommand::Check {
-            file: "c.xml".into(),
-        });
-        assert_eq!(parse_args(&["config", "check", "c.xml"]).unwrap(), check);
+        assert_matches!(parse_args(&["version"]), Ok(Command::Version));
+        assert_matches!(
+            parse_args(&["config", "check", "c.xml"]),
+            Ok(Command::Config(ConfigCommand::Check { file })) if file == Path::new("c.xml")
+        );
     }
 
     #[test]
     fn mistakes_end_with_status_2() {
-        let cases: [&[&str]; 13] = [
+        let cases: [&[&str]; 16] = [
+            &["role", "add", "r", "--topic", "#"],
+            &["client", "list", "--tenant", "acme/"],
+            &["queues", "--url", "u", "--data", "d"],
             &["health", "--url", "127.0.0.1:8080"],
             &["health", "--timeout", "0"],
             &["password"],

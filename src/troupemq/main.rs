@@ -10,8 +10,7 @@ use std::time::{Duration, Instant};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 use troupemq::broker::{Broker, reachable};
-use troupemq::cli::program::{self, Invocation};
-use troupemq::cli::{self, Command, ConfigCommand, EXIT_CONFIG, PasswordCommand, StartArgs};
+use troupemq::cli::{self, EXIT_CONFIG, StartArgs};
 use troupemq_cluster::clock::{aligned_deadline, sleep_until_aligned, start_tick};
 use troupemq_config::Config;
 use troupemq_http::Surface;
@@ -24,26 +23,7 @@ use troupemq_telemetry::logging;
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 fn main() -> ExitCode {
-    match program::parse() {
-        Invocation::Base(command) => run_command(command),
-        Invocation::Added(command) => command.run(),
-    }
-}
-
-fn run_command(command: Command) -> ExitCode {
-    match command {
-        Command::Start(arguments) => start(&arguments),
-        Command::Storage(command) => cli::storage::run(&command),
-        Command::Cluster(arguments) => cli::remote::cluster::run(arguments),
-        Command::Ban(arguments) => cli::remote::ban::run_ban(arguments),
-        Command::Queues(arguments) => cli::remote::ban::run_queues(&arguments),
-        Command::Health(arguments) => cli::health::run(&arguments),
-        Command::Config(ConfigCommand::Check { file }) => cli::run_config_check(&file),
-        Command::Config(ConfigCommand::Reference) => cli::reference::run(),
-        Command::Password(PasswordCommand::Hash(arguments)) => cli::run_password_hash(&arguments),
-        Command::Bench(arguments) => cli::bench::run(&arguments),
-        Command::Version => cli::run_version(),
-    }
+    cli::parse().run(start)
 }
 
 fn start(arguments: &StartArgs) -> ExitCode {

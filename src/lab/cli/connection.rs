@@ -25,7 +25,7 @@ pub(super) struct ConnectionArgs {
     #[arg(long, value_name = "ID")]
     client_id: Option<String>,
     /// User name
-    #[arg(long, value_name = "NAME", alias = "username")]
+    #[arg(long, value_name = "NAME")]
     user: Option<String>,
     /// Password; no output shows it
     #[arg(long)]

@@ -25,7 +25,8 @@ use crate::load::{
 use crate::mqtt::ProtocolVersion;
 pub(super) use fleet::FleetArgs;
 use output::{OutputArgs, Outputs, fail};
-pub use patterns::PatternCommand;
+use patterns::PatternCommand;
+use report::ReportArgs;
 pub(super) use scenes::FlowArgs;
 use scenes::{
     ConnectArgs, FailoverArgs, FanInArgs, FanOutArgs, OfflineArgs, PubsubArgs, RetainedArgs,
@@ -42,11 +43,26 @@ const EXIT_FAULT: u8 = 1;
 #[command(after_long_help = help::BENCH, subcommand_required = true, arg_required_else_help = true)]
 pub struct BenchArgs {
     #[command(subcommand)]
-    pub scene: BenchCommand,
+    command: BenchCommand,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Subcommand)]
-pub enum BenchCommand {
+enum BenchCommand {
+    #[command(flatten)]
+    Mqtt(Box<MqttCommand>),
+    /// Check that a fleet of devices, backends and dashboards loses nothing while you stop a server
+    #[command(after_long_help = help::FLEET)]
+    Fleet(Box<FleetArgs>),
+    #[command(flatten)]
+    Pattern(Box<PatternCommand>),
+    /// Show saved results side by side
+    #[command(after_long_help = help::REPORT)]
+    Report(ReportArgs),
+}
+
+// The scenarios that need only MQTT. No doc comment: clap would use it as the description of `bench`.
+#[derive(Debug, Clone, PartialEq, Eq, Subcommand)]
+pub enum MqttCommand {
     /// Measure the connect rate and the time from SYN to CONNACK
     #[command(after_long_help = help::CONNECT)]
     Connect(ConnectArgs),
@@ -187,14 +203,23 @@ pub struct ServerArgs {
 /// Runs the scenario and returns the exit status.
 pub fn run(arguments: &BenchArgs) -> ExitCode {
     ExitCode::from(bench(
-        &arguments.scene,
+        &arguments.command,
         &mut io::stdout(),
         &mut io::stderr(),
     ))
 }
 
 fn bench(command: &BenchCommand, out: &mut impl Write, err: &mut impl Write) -> u8 {
-    let (steps, logins) = if let BenchCommand::Connect(arguments) = command {
+    match command {
+        BenchCommand::Mqtt(command) => run_mqtt(command, out, err),
+        BenchCommand::Fleet(arguments) => arguments.run(&mut marks::Marks, |run| run, out, err),
+        BenchCommand::Pattern(command) => command.prepare().run(load::record_pattern, out, err),
+        BenchCommand::Report(arguments) => arguments.run(out, err),
+    }
+}
+
+fn run_mqtt(command: &MqttCommand, out: &mut impl Write, err: &mut impl Write) -> u8 {
+    let (steps, logins) = if let MqttCommand::Connect(arguments) = command {
         (arguments.steps(), arguments.logins.as_deref())
     } else {
         (ConnectSteps::default(), None)
@@ -234,40 +259,40 @@ impl<P> Prepared<'_, P> {
     }
 }
 
-fn prepare(command: &BenchCommand) -> Prepared<'_, Plan> {
+fn prepare(command: &MqttCommand) -> Prepared<'_, Plan> {
     let (server, output, topic, handshakes, scene) = match command {
-        BenchCommand::Connect(arguments) => (
+        MqttCommand::Connect(arguments) => (
             &arguments.server,
             &arguments.output,
             arguments.topic.clone(),
             None,
             Scene::Connect(arguments.plan()),
         ),
-        BenchCommand::Pubsub(PubsubArgs {
+        MqttCommand::Pubsub(PubsubArgs {
             server,
             output,
             flow,
             ..
         })
-        | BenchCommand::Fanout(FanOutArgs {
+        | MqttCommand::Fanout(FanOutArgs {
             server,
             output,
             flow,
             ..
         })
-        | BenchCommand::Fanin(FanInArgs {
+        | MqttCommand::Fanin(FanInArgs {
             server,
             output,
             flow,
             ..
         })
-        | BenchCommand::Shared(SharedArgs {
+        | MqttCommand::Shared(SharedArgs {
             server,
             output,
             flow,
             ..
         })
-        | BenchCommand::Failover(FailoverArgs {
+        | MqttCommand::Failover(FailoverArgs {
             server,
             output,
             flow,
@@ -279,14 +304,14 @@ fn prepare(command: &BenchCommand) -> Prepared<'_, Plan> {
             Some(flow.handshakes),
             Scene::Flow(flow.plan(command)),
         ),
-        BenchCommand::Retained(arguments) => (
+        MqttCommand::Retained(arguments) => (
             &arguments.server,
             &arguments.output,
             arguments.topic.clone(),
             None,
             Scene::Retained(arguments.plan()),
         ),
-        BenchCommand::Offline(arguments) => (
+        MqttCommand::Offline(arguments) => (
             &arguments.server,
             &arguments.output,
             arguments.topic.clone(),
@@ -294,7 +319,7 @@ fn prepare(command: &BenchCommand) -> Prepared<'_, Plan> {
             Scene::Offline(arguments.plan()),
         ),
     };
-    let is_failover = matches!(command, BenchCommand::Failover(_));
+    let is_failover = matches!(command, MqttCommand::Failover(_));
     let plan = server.target(output, is_failover).map(|target| Plan {
         target,
         common: server.common(topic, handshakes),

@@ -76,7 +76,7 @@ pub(super) fn group_commands(program: Command) -> Command {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::program::definition;
+    use crate::cli::definition;
 
     #[test]
     fn every_command_is_in_exactly_one_group() {

@@ -9,9 +9,8 @@ use std::process::ExitCode;
 use clap::{Arg, Args, Command};
 
 use super::bench::{FlowArgs, ServerArgs};
-use super::program::definition;
 use super::remote::ApiArgs;
-use super::write_line;
+use super::{definition, write_line};
 use crate::config::AddedChapter;
 
 /// Prints the reference of this version.

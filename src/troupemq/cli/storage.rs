@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use clap::{Arg, ArgAction, ArgMatches, Args, Subcommand};
+use clap::{Args, Subcommand};
 
 use crate::cluster::purge_mark_of;
 use crate::replica::repair::{DamagedPayloads, describe};
@@ -65,6 +65,10 @@ pub struct RecoverArgs {
     /// has peers, it rejoins their cluster and is refilled.
     #[arg(long)]
     pub lose_all: bool,
+
+    /// Delete the old data, and what earlier recoveries set aside, to make room for the new copy
+    #[arg(long)]
+    pub delete: bool,
 }
 
 const CHECK_EXAMPLES: &str = "\
@@ -88,47 +92,8 @@ pub fn run(command: &StorageCommand) -> ExitCode {
     let mut err = io::stderr();
     ExitCode::from(match command {
         StorageCommand::Check(arguments) => check(&arguments.data, &mut out, &mut err),
-        StorageCommand::Recover(arguments) => recover(arguments, OldData::Keep, &mut out, &mut err),
+        StorageCommand::Recover(arguments) => recover(arguments, &mut out, &mut err),
     })
-}
-
-/// What a recovery does with the data that it sets aside.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum OldData {
-    Keep,
-    Delete,
-}
-
-const DELETE: &str = "delete";
-
-pub(super) fn add_delete_option(program: clap::Command) -> clap::Command {
-    let help =
-        "Delete the old data, and what earlier recoveries set aside, to make room for the new copy";
-    let delete = Arg::new(DELETE)
-        .long(DELETE)
-        .action(ArgAction::SetTrue)
-        .help(help);
-    program.mut_subcommand("storage", |storage| {
-        storage.mut_subcommand("recover", |recover| recover.arg(delete))
-    })
-}
-
-/// The arguments of `storage recover`, if they include `--delete`.
-pub(super) fn recover_with_delete(program: &ArgMatches) -> Option<&ArgMatches> {
-    program
-        .subcommand_matches("storage")?
-        .subcommand_matches("recover")
-        .filter(|recover| recover.get_flag(DELETE))
-}
-
-pub(super) fn run_recover_and_delete(arguments: &RecoverArgs) -> ExitCode {
-    crate::storage::access::restrict_new_files();
-    ExitCode::from(recover(
-        arguments,
-        OldData::Delete,
-        &mut io::stdout(),
-        &mut io::stderr(),
-    ))
 }
 
 /// The folders that may take a scratch copy of the data.
@@ -297,16 +262,12 @@ fn print_report(
     }
 }
 
-fn recover(
-    arguments: &RecoverArgs,
-    old_data: OldData,
-    out: &mut impl Write,
-    err: &mut impl Write,
-) -> u8 {
+fn recover(arguments: &RecoverArgs, out: &mut impl Write, err: &mut impl Write) -> u8 {
     let RecoverArgs {
         data: DataArgs { data },
         yes,
         lose_all,
+        delete,
     } = arguments;
     let policy = if *lose_all {
         IdentityPolicy::IsNew
@@ -335,9 +296,9 @@ fn recover(
         Ok(recovery) => recovery,
         Err(error) => return unusable(&error.to_string(), err),
     };
-    print_recovery(&recovery, *yes, (policy, old_data), out);
-    match (old_data, yes) {
-        (OldData::Keep, _) if missing_bytes > 0 => {
+    print_recovery(&recovery, arguments, policy, out);
+    match (delete, yes) {
+        (false, _) if missing_bytes > 0 => {
             let remedy = if *yes {
                 format!("delete {}", recovery.aside.display())
             } else {
@@ -351,11 +312,11 @@ fn recover(
                 ),
             );
         }
-        (OldData::Delete, true) => match recover::delete_set_aside(data) {
+        (true, true) => match recover::delete_set_aside(data) {
             Ok(bytes) => write_line(out, format_args!("deleted {bytes} bytes of old data")),
             Err(error) => return unusable(&error.to_string(), err),
         },
-        (OldData::Keep, _) | (OldData::Delete, false) => {}
+        (false, _) | (true, false) => {}
     }
     if *yes { 0 } else { EXIT_DAMAGED }
 }
@@ -407,10 +368,11 @@ fn recover_single_node(data: &Path, yes: bool, out: &mut impl Write, err: &mut i
 
 fn print_recovery(
     recovery: &Recovery,
-    done: bool,
-    (policy, old_data): (IdentityPolicy, OldData),
+    arguments: &RecoverArgs,
+    policy: IdentityPolicy,
     out: &mut impl Write,
 ) {
+    let done = arguments.yes;
     let Recovery {
         aside,
         moved,
@@ -425,8 +387,8 @@ fn print_recovery(
     };
     match moved.as_slice() {
         [] => write_line(out, "there is no data to set aside"),
-        _ if old_data == OldData::Delete && done => {}
-        moved if old_data == OldData::Delete => {
+        _ if arguments.delete && done => {}
+        moved if arguments.delete => {
             write_line(
                 out,
                 format_args!(
@@ -512,6 +474,7 @@ mod tests {
             },
             yes,
             lose_all,
+            delete: false,
         }
     }
 
@@ -530,12 +493,7 @@ mod tests {
             let run_recover = |yes, lose_all| {
                 let mut out = Vec::new();
                 let mut err = Vec::new();
-                let status = recover(
-                    &arguments(dir.path(), yes, lose_all),
-                    OldData::Keep,
-                    &mut out,
-                    &mut err,
-                );
+                let status = recover(&arguments(dir.path(), yes, lose_all), &mut out, &mut err);
                 (status, String::from_utf8([out, err].concat()).unwrap())
             };
             let has_data = || dir.path().join("wal").exists();
@@ -574,8 +532,10 @@ mod tests {
             .for_each(|folder| std::fs::create_dir(folder).unwrap());
         let run = |yes| {
             recover(
-                &arguments(dir.path(), yes, false),
-                OldData::Delete,
+                &RecoverArgs {
+                    delete: true,
+                    ..arguments(dir.path(), yes, false)
+                },
                 &mut Vec::new(),
                 &mut Vec::new(),
             )
@@ -597,12 +557,7 @@ mod tests {
         let mut err = Vec::new();
         assert_eq!(check(&nowhere, &mut out, &mut err), EXIT_UNUSABLE);
         assert_eq!(
-            recover(
-                &arguments(&nowhere, true, false),
-                OldData::Keep,
-                &mut out,
-                &mut err
-            ),
+            recover(&arguments(&nowhere, true, false), &mut out, &mut err),
             EXIT_UNUSABLE
         );
         let err = String::from_utf8(err).unwrap();
@@ -618,21 +573,11 @@ mod tests {
         let mut err = Vec::new();
         assert_eq!(check(dir.path(), &mut out, &mut err), EXIT_UNUSABLE);
         assert_eq!(
-            recover(
-                &arguments(dir.path(), false, false),
-                OldData::Keep,
-                &mut out,
-                &mut err
-            ),
+            recover(&arguments(dir.path(), false, false), &mut out, &mut err),
             EXIT_UNUSABLE
         );
         assert_eq!(
-            recover(
-                &arguments(dir.path(), true, true),
-                OldData::Keep,
-                &mut out,
-                &mut err
-            ),
+            recover(&arguments(dir.path(), true, true), &mut out, &mut err),
             EXIT_UNUSABLE
         );
         let err = String::from_utf8(err).unwrap();
@@ -652,7 +597,6 @@ mod tests {
             let mut out = Vec::new();
             let status = recover(
                 &arguments(dir.path(), yes, false),
-                OldData::Keep,
                 &mut out,
                 &mut Vec::new(),
             );

@@ -15,7 +15,6 @@ pub enum Role {
 
 #[derive(Clone, Serialize, Deserialize, ToSchema)]
 pub struct LoginRequest {
-    #[serde(alias = "userName")]
     pub username: String,
     pub password: String,
 }

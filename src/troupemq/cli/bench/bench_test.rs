@@ -7,15 +7,28 @@ use crate::cli::{Cli, Command};
 use crate::load::{ConnectPace, Shape};
 use crate::mqtt::QoS;
 
-fn plan(arguments: &[&str]) -> Result<Plan, String> {
+fn parse(arguments: &[&str]) -> Result<BenchCommand, String> {
     let cli = Cli::try_parse_from(["troupemq", "bench"].iter().chain(arguments))
         .map_err(|error| error.to_string())?;
-    let Command::Bench(arguments) = cli.command else {
-        return Err("another command".into());
+    match cli.command {
+        Command::Bench(arguments) => Ok(arguments.command),
+        other => panic!("{other:?}"),
+    }
+}
+
+/// Returns the exit status and the output.
+fn run_bench(arguments: &[&str]) -> (u8, String) {
+    let mut out = Vec::new();
+    let mut err = Vec::new();
+    let status = bench(&parse(arguments).unwrap(), &mut out, &mut err);
+    (status, String::from_utf8([out, err].concat()).unwrap())
+}
+
+fn plan(arguments: &[&str]) -> Result<Plan, String> {
+    let BenchCommand::Mqtt(command) = parse(arguments)? else {
+        panic!("{arguments:?}");
     };
-    let plan = prepare(&arguments.scene)
-        .plan
-        .map_err(|error| error.to_string())?;
+    let plan = prepare(&command).plan.map_err(|error| error.to_string())?;
     plan.check()
         .map_err(|error| error.to_string())
         .map(|()| plan)
@@ -160,16 +173,6 @@ fn conflicting_options_are_refused_with_a_hint() {
 
 #[test]
 fn a_scenario_that_cannot_start_reports_why() {
-    let run_bench = |arguments: &[&str]| {
-        let cli = Cli::try_parse_from(["troupemq", "bench"].iter().chain(arguments)).unwrap();
-        let Command::Bench(arguments) = cli.command else {
-            panic!()
-        };
-        let mut out = Vec::new();
-        let mut err = Vec::new();
-        let status = bench(&arguments.scene, &mut out, &mut err);
-        (status, String::from_utf8([out, err].concat()).unwrap())
-    };
     let (status, output) = run_bench(&["connect", "127.0.0.1:x", "-q"]);
     assert!(
         status == 2 && output.contains("HOST:PORT"),
@@ -251,26 +254,14 @@ fn a_page_shortens_the_default_interval() {
     );
 }
 
-/// Returns the exit status and the output of a command of [`PatternCommand`]. A scenario is only
-/// checked.
-fn run_added(arguments: &[&str]) -> (u8, String) {
-    let matches = crate::cli::program::definition()
-        .try_get_matches_from(["troupemq", "bench"].iter().chain(arguments))
-        .unwrap();
-    let command = <PatternCommand as clap::FromArgMatches>::from_arg_matches(
-        matches.subcommand_matches("bench").unwrap(),
-    )
-    .unwrap();
-    let check = |plan: &load::PatternPlan| {
-        plan.check().and(Err(Failure::Plan(format!(
-            "{} is valid",
-            plan.scene.name()
-        ))))
+/// Returns the name of a valid KubeMQ scenario.
+fn check_pattern(arguments: &[&str]) -> Result<String, String> {
+    let BenchCommand::Pattern(command) = parse(arguments)? else {
+        panic!("{arguments:?}");
     };
-    let mut out = Vec::new();
-    let mut err = Vec::new();
-    let status = command.run_with(check, &mut out, &mut err);
-    (status, String::from_utf8([out, err].concat()).unwrap())
+    let plan = command.prepare().plan.map_err(|error| error.to_string())?;
+    plan.check().map_err(|error| error.to_string())?;
+    Ok(plan.scene.name().to_owned())
 }
 
 #[test]
@@ -301,7 +292,7 @@ fn a_report_names_its_runs_and_never_replaces_a_result_file() {
         (&[&other], 2, "cannot read"),
     ];
     for (arguments, expected, says) in table {
-        let (status, output) = run_added(&[&["report"], arguments].concat());
+        let (status, output) = run_bench(&[&["report"], arguments].concat());
         assert!(
             status == expected && output.contains(says),
             "{arguments:?}: {status} {output}"
@@ -313,10 +304,7 @@ fn a_report_names_its_runs_and_never_replaces_a_result_file() {
 #[test]
 fn the_kubemq_scenarios_are_part_of_bench_and_check_their_options() {
     for scene in ["queue", "store", "replay", "rpc"] {
-        assert_eq!(
-            run_added(&[scene]).1,
-            format!("troupemq: {scene} is valid\n")
-        );
+        assert_eq!(check_pattern(&[scene]).unwrap(), scene);
     }
     let table: [(&[&str], &str); 5] = [
         (&["queue", "--qos", "0"], "--qos 1"),
@@ -326,6 +314,9 @@ fn the_kubemq_scenarios_are_part_of_bench_and_check_their_options() {
         (&["replay", "--events", "0"], "events"),
     ];
     for (arguments, says) in table {
-        assert!(run_added(arguments).1.contains(says), "{arguments:?}");
+        assert!(
+            check_pattern(arguments).unwrap_err().contains(says),
+            "{arguments:?}"
+        );
     }
 }

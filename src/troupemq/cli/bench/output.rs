@@ -9,7 +9,7 @@ use clap::Args;
 use super::{EXIT_CONFIG, EXIT_FAULT, write_line};
 use crate::load::{self, Failure, RunResult};
 
-// The options of all scenarios that the released `ServerArgs` lacks.
+// The options of all scenarios that name the run, its page and its password file.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 pub(super) struct OutputArgs {
     /// Write the result as one HTML page with charts to a file, or to standard output with -

@@ -1,25 +1,17 @@
-//! The scenes for KubeMQ's patterns. `BenchCommand` is released and cannot gain variants, so
-//! `cli::program` adds these, and `fleet` and `report` with them, to `troupemq bench`.
+//! The scenarios for KubeMQ's patterns.
 
-use std::io::{self, Write};
-use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
 
-use super::fleet::FleetArgs;
-use super::report::ReportArgs;
 use super::scenes::FlowArgs;
 use super::values::duration;
 use super::{OutputArgs, Prepared, ServerArgs, help};
-use crate::load::{self, Failure, PatternPlan, PatternScene, ReplayPlan, RunResult, Shape};
+use crate::load::{PatternPlan, PatternScene, ReplayPlan, Shape};
 
 // No doc comment: clap would use it as the description of `bench`.
 #[derive(Debug, Clone, PartialEq, Eq, Subcommand)]
 pub enum PatternCommand {
-    /// Check that a fleet of devices, backends and dashboards loses nothing while you stop a server
-    #[command(after_long_help = help::FLEET)]
-    Fleet(FleetArgs),
     /// Measure KubeMQ queues
     #[command(after_long_help = help::QUEUE)]
     Queue(QueueArgs),
@@ -32,9 +24,6 @@ pub enum PatternCommand {
     /// Measure KubeMQ queries from MQTT clients to gRPC responders
     #[command(after_long_help = help::RPC)]
     Rpc(RpcArgs),
-    /// Show saved results side by side
-    #[command(after_long_help = help::REPORT)]
-    Report(ReportArgs),
 }
 
 const GRPC_DEFAULT: &str = "127.0.0.1:50000";
@@ -137,17 +126,7 @@ pub struct RpcArgs {
 }
 
 impl PatternCommand {
-    /// Runs the command and returns the exit status.
-    pub fn run(&self) -> ExitCode {
-        ExitCode::from(self.run_with(load::record_pattern, &mut io::stdout(), &mut io::stderr()))
-    }
-
-    pub(super) fn run_with(
-        &self,
-        record: impl FnOnce(&PatternPlan) -> Result<RunResult, Failure>,
-        out: &mut impl Write,
-        err: &mut impl Write,
-    ) -> u8 {
+    pub(super) fn prepare(&self) -> Prepared<'_, PatternPlan> {
         let (server, output, topic, handshakes, scene) = match self {
             Self::Queue(QueueArgs {
                 server,
@@ -232,10 +211,6 @@ impl PatternCommand {
                     },
                 )
             }
-            Self::Fleet(arguments) => {
-                return arguments.run(&mut super::marks::Marks, |run| run, out, err);
-            }
-            Self::Report(arguments) => return arguments.run(out, err),
         };
         let common = server.common(topic.clone(), handshakes);
         let plan = server.target(output, false).map(|target| PatternPlan {
@@ -248,6 +223,5 @@ impl PatternCommand {
             output,
             plan,
         }
-        .run(record, out, err)
     }
 }

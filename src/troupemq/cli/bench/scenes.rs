@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::{ArgGroup, Args};
 
 use super::values::{PerSecond, duration, qos};
-use super::{BenchCommand, OutputArgs, ServerArgs};
+use super::{MqttCommand, OutputArgs, ServerArgs};
 use crate::load::{
     ConnectPace, ConnectPlan, ConnectSteps, FlowPlan, OfflinePlan, RetainedPlan, Shape,
 };
@@ -181,9 +181,9 @@ pub struct FlowArgs {
 }
 
 impl FlowArgs {
-    pub(super) fn plan(&self, command: &BenchCommand) -> FlowPlan {
+    pub(super) fn plan(&self, command: &MqttCommand) -> FlowPlan {
         let shape = match command {
-            BenchCommand::Fanout(FanOutArgs {
+            MqttCommand::Fanout(FanOutArgs {
                 publishers,
                 subscribers,
                 ..
@@ -191,7 +191,7 @@ impl FlowArgs {
                 publishers: *publishers,
                 subscribers: *subscribers,
             },
-            BenchCommand::Fanin(FanInArgs {
+            MqttCommand::Fanin(FanInArgs {
                 publishers,
                 subscribers,
                 ..
@@ -199,7 +199,7 @@ impl FlowArgs {
                 publishers: *publishers,
                 subscribers: *subscribers,
             },
-            BenchCommand::Shared(SharedArgs {
+            MqttCommand::Shared(SharedArgs {
                 publishers,
                 members,
                 ..
@@ -207,13 +207,13 @@ impl FlowArgs {
                 publishers: *publishers,
                 members: *members,
             },
-            BenchCommand::Pubsub(PubsubArgs { pairs, .. })
-            | BenchCommand::Failover(FailoverArgs { pairs, .. }) => Shape::Pairs { pairs: *pairs },
-            BenchCommand::Connect(_) | BenchCommand::Retained(_) | BenchCommand::Offline(_) => {
+            MqttCommand::Pubsub(PubsubArgs { pairs, .. })
+            | MqttCommand::Failover(FailoverArgs { pairs, .. }) => Shape::Pairs { pairs: *pairs },
+            MqttCommand::Connect(_) | MqttCommand::Retained(_) | MqttCommand::Offline(_) => {
                 Shape::Pairs { pairs: 0 }
             }
         };
-        self.plan_of(shape, matches!(command, BenchCommand::Failover(_)))
+        self.plan_of(shape, matches!(command, MqttCommand::Failover(_)))
     }
 
     pub(super) fn plan_of(&self, shape: Shape, failover: bool) -> FlowPlan {

@@ -1,27 +1,40 @@
-//! `troupemq ban` and `troupemq queues`, which use a running node's admin socket.
+//! `troupemq ban`.
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
+use reqwest::Method;
+use serde_json::json;
+use troupemq_http::rest::model::{BanRequest, BanResponse, Timestamp};
 
-use super::write_line;
-use crate::admin::{self, Answer};
+use super::api::{Api, ApiArgs, LONG, parse};
+use super::output::{self, or_dash, time};
+use super::target::{DataDirectory, Target, url_or_data};
+use super::{Error, exit_code, write_line};
+use crate::admin::{self, Answer, listing};
 
-#[derive(Debug, Clone, PartialEq, Eq, Args)]
-#[command(after_long_help = BAN_EXAMPLES)]
+#[derive(Debug, Args)]
+#[command(after_long_help = EXAMPLES, mut_args = url_or_data)]
 pub struct BanArgs {
     /// Data directory of a node running on this machine
     #[arg(long, global = true, value_name = "DIR", default_value = "./data")]
-    pub data: PathBuf,
+    pub(super) data: DataDirectory,
+
+    #[command(flatten)]
+    pub(super) api: ApiArgs,
+
+    /// With the REST API: print JSON instead of text
+    #[arg(long, global = true, help_heading = "REST API")]
+    json: bool,
 
     #[command(subcommand)]
-    pub command: BanCommand,
+    command: BanCommand,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Subcommand)]
-pub enum BanCommand {
+#[derive(Debug, Subcommand)]
+enum BanCommand {
     /// List the cluster's bans, with their cause and remaining time
     List,
     /// Remove a ban on all nodes
@@ -34,21 +47,29 @@ pub enum BanCommand {
         #[arg(long, value_name = "ADDRESS")]
         address: Option<String>,
     },
+    /// Ban a client ID or an address on all nodes; this always uses the REST API
+    Add(NewBan),
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Args)]
-#[command(after_long_help = QUEUES_EXAMPLES)]
-pub struct QueuesArgs {
-    /// Data directory of a node running on this machine
-    #[arg(long, value_name = "DIR", default_value = "./data")]
-    pub data: PathBuf,
-
-    /// Number of queues to show, fullest first; at most 1000
-    #[arg(long, value_name = "NUMBER", default_value_t = 20)]
-    pub top: usize,
+#[derive(Debug, Args)]
+#[group(skip)]
+#[command(group = clap::ArgGroup::new("target").args(["client_id", "address"]).required(true))]
+struct NewBan {
+    /// The client ID to ban
+    #[arg(long, value_name = "ID")]
+    client_id: Option<String>,
+    /// The IP address or network to ban
+    #[arg(long, value_name = "ADDRESS")]
+    address: Option<String>,
+    /// Duration in seconds; without it, the ban lasts until it is removed
+    #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u32).range(1..))]
+    duration: Option<u32>,
+    /// A note for other operators
+    #[arg(long, value_name = "TEXT")]
+    reason: Option<String>,
 }
 
-const BAN_EXAMPLES: &str = "\
+const EXAMPLES: &str = "\
 Examples:
   troupemq ban list --data /var/lib/troupemq
   troupemq ban add --address 192.0.2.0/24 --duration 3600
@@ -58,34 +79,100 @@ Bans of unstable clients are configured by security/unstable-clients/ban in conf
 
 Exit status: 0 success, 1 no such ban or no response from the node, 2 usage error.";
 
-const QUEUES_EXAMPLES: &str = "\
-Examples:
-  troupemq queues --data /var/lib/troupemq --top 5
-
-Shows the length and limit of the queues in the whole cluster. Sessions appear by \
-client ID, shared subscriptions as $share/name/filter. The percentage refers to the limit that a queue is nearest to.
-
-Exit status: 0 success, 1 no response from the node, 2 usage error.";
-
-pub fn run_ban(arguments: BanArgs) -> ExitCode {
-    query(&arguments.data, ban_command(arguments.command))
-}
-
-pub fn run_queues(arguments: &QueuesArgs) -> ExitCode {
-    query(
-        &arguments.data,
-        admin::Command::Queues { top: arguments.top },
-    )
-}
-
-fn ban_command(command: BanCommand) -> admin::Command {
-    match command {
+pub fn run(arguments: &BanArgs) -> ExitCode {
+    let BanArgs {
+        data,
+        api,
+        json,
+        command,
+    } = arguments;
+    let local = match command {
+        BanCommand::Add(_) if data.is_given => {
+            return exit_code(Err(Error::Usage(
+                "`ban add` uses the REST API; replace --data with --url".to_owned(),
+            )));
+        }
+        BanCommand::Add(ban) => {
+            return exit_code(Api::connect(api).and_then(|api| add_ban(&api, ban, *json)));
+        }
         BanCommand::List => admin::Command::Bans,
-        BanCommand::Remove { client_id, address } => admin::Command::Pardon { client_id, address },
+        BanCommand::Remove { client_id, address } => admin::Command::Pardon {
+            client_id: client_id.clone(),
+            address: address.clone(),
+        },
+    };
+    match Target::new(data, api).check_option("--json", *json) {
+        Err(error) => exit_code(Err(error)),
+        Ok(Target::Socket(data)) => query(data, local),
+        Ok(Target::Url(api) | Target::DefaultUrl(api)) => {
+            exit_code(Api::connect(api).and_then(|api| ban(&api, command, *json)))
+        }
     }
 }
 
-fn query(data: &Path, command: admin::Command) -> ExitCode {
+fn add_ban(
+    api: &Api,
+    NewBan {
+        client_id,
+        address,
+        duration,
+        reason,
+    }: &NewBan,
+    json: bool,
+) -> Result<(), Error> {
+    let body = BanRequest {
+        client_id: client_id.clone(),
+        address: address.clone(),
+        duration_seconds: *duration,
+        reason: reason.clone(),
+    };
+    let answer = api.json(
+        api.request(Method::POST, "mqtt/bans")
+            .json(&body)
+            .timeout(LONG),
+    )?;
+    output::print(json, &answer, || {
+        let BanResponse {
+            ban, disconnected, ..
+        } = parse(&answer)?;
+        let target = output::visible(&or_dash(ban.client_id.or(ban.address)));
+        let end = ban.expires_at.map(time);
+        Ok(format!(
+            "banned {target} until {}; closed connections: {disconnected}",
+            end.as_deref().unwrap_or("it is removed")
+        ))
+    })
+}
+
+fn ban(api: &Api, command: &BanCommand, json: bool) -> Result<(), Error> {
+    if let BanCommand::Remove { client_id, address } = command {
+        let targets = [("clientId", client_id), ("address", address)];
+        // As on the local socket, it is enough that one of the two is banned.
+        let mut is_removed = false;
+        for target in targets.iter().filter(|(_, value)| value.is_some()) {
+            match api.send(api.request(Method::DELETE, "mqtt/bans").query(&[target])) {
+                Ok(_) => is_removed = true,
+                Err(Error::Refused { status: 404, .. }) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        if !is_removed {
+            return Err(Error::Failed(listing::NO_SUCH_BAN.to_owned()));
+        }
+        return output::print(json, &json!({ "removed": true }), || {
+            Ok(listing::BAN_REMOVED.to_owned())
+        });
+    }
+    let found = api.list("mqtt/bans", &[], None)?;
+    output::print(json, &found, || {
+        Ok(listing::bans(
+            &parse::<Vec<_>>(&found["items"])?,
+            Timestamp::now(),
+        ))
+    })
+}
+
+pub(super) fn query(data: &Path, command: admin::Command) -> ExitCode {
     match admin::call(data, command, |text| write_line(&mut io::stderr(), text)) {
         Ok(Answer::Text(text)) => {
             write_line(&mut io::stdout(), text);
@@ -110,48 +197,22 @@ fn query(data: &Path, command: admin::Command) -> ExitCode {
 mod tests {
     use clap::Parser;
 
-    use super::*;
-    use crate::cli::{Cli, Command};
-
-    fn parse(args: &[&str]) -> Option<admin::Command> {
-        match Cli::try_parse_from(["troupemq"].iter().chain(args))
-            .ok()?
-            .command
-        {
-            Command::Ban(arguments) => Some(ban_command(arguments.command)),
-            Command::Queues(arguments) => Some(admin::Command::Queues { top: arguments.top }),
-            _ => None,
-        }
-    }
+    use crate::cli::Cli;
 
     #[test]
-    fn commands_are_parsed_and_ban_remove_needs_a_target() {
-        let pardon = |client_id: Option<&str>, address: Option<&str>| {
-            let client_id = client_id.map(ToOwned::to_owned);
-            let address = address.map(ToOwned::to_owned);
-            Some(admin::Command::Pardon { client_id, address })
-        };
-        let table: [(&[&str], _); 8] = [
-            (&["ban", "list"], Some(admin::Command::Bans)),
-            (&["ban", "--data", "d", "list"], Some(admin::Command::Bans)),
-            (
-                &["ban", "remove", "--client-id", "c", "--data", "d"],
-                pardon(Some("c"), None),
-            ),
-            (
-                &["ban", "remove", "--client-id", "c", "--address", "a"],
-                pardon(Some("c"), Some("a")),
-            ),
-            (&["ban", "remove"], None),
-            (&["ban"], None),
-            (&["queues"], Some(admin::Command::Queues { top: 20 })),
-            (
-                &["queues", "--top", "3"],
-                Some(admin::Command::Queues { top: 3 }),
-            ),
-        ];
-        for (args, expected) in table {
-            assert_eq!(parse(args), expected, "{args:?}");
+    fn remove_needs_a_target_and_add_exactly_one() {
+        for (line, is_valid) in [
+            ("list", true),
+            ("remove --client-id c --data d", true),
+            ("remove --client-id c --address a", true),
+            ("remove", false),
+            ("add --address a --duration 5", true),
+            ("add --client-id c --address a", false),
+            ("add", false),
+        ] {
+            let parsed =
+                Cli::try_parse_from(["troupemq", "ban"].into_iter().chain(line.split(' ')));
+            assert_eq!(parsed.is_ok(), is_valid, "{line}");
         }
     }
 }

@@ -103,7 +103,7 @@ struct Search {
     #[arg(long, value_name = "NODE")]
     node: Option<String>,
     /// Only the clients of the tenant with this topic prefix
-    #[arg(long, visible_alias = "tenant", value_name = "PREFIX")]
+    #[arg(long, value_name = "PREFIX")]
     mount_point: Option<String>,
     /// Only connected clients
     #[arg(long, conflicts_with = "offline")]

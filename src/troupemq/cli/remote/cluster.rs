@@ -4,30 +4,45 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::io::{self, IsTerminal, Write as _};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use indicatif::BinaryBytes;
+use reqwest::Method;
 
 use crate::admin::client::call_with_details;
 use crate::admin::protocol::WithDetails;
 use crate::admin::report::{GroupReport, MemberReport, StatusReport};
 use crate::admin::{self, Answer, CallError};
 use crate::cluster::Quorum;
-use troupemq_http::rest::model::ClusterWithZones;
+use troupemq_http::rest::model::{ClusterWithZones, CommandResponse};
 
-use super::{EXIT_CONFIG, write_line};
+use super::api::{Api, ApiArgs, LONG, parse};
+use super::target::{DataDirectory, Target, url_or_data};
+use super::{EXIT_CONFIG, Error, exit_code, output, write_line};
 
-#[derive(Debug, Clone, PartialEq, Eq, Args)]
-#[command(after_long_help = EXAMPLES)]
+#[derive(Debug, Args)]
+#[command(after_long_help = EXAMPLES, mut_args = url_or_data)]
 pub struct ClusterArgs {
     /// Data directory of a node running on this machine
     #[arg(long, global = true, value_name = "DIR", default_value = "./data")]
-    pub data: PathBuf,
+    pub(super) data: DataDirectory,
+
+    #[command(flatten)]
+    pub(super) api: ApiArgs,
+
+    /// With the REST API: the node to act on; with --url, it defaults to the one that answers
+    #[arg(
+        long = "node",
+        global = true,
+        value_name = "NODE",
+        help_heading = "REST API"
+    )]
+    target_node: Option<String>,
 
     #[command(subcommand)]
-    pub command: ClusterCommand,
+    command: ClusterCommand,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Subcommand)]
@@ -131,11 +146,85 @@ It is safe to repeat a command that did not finish.
 Exit status: 0 success, 1 failure (for status: not ready), 2 usage error (for status: no response).";
 
 /// Runs a command. Progress goes to standard error.
-pub fn run(arguments: ClusterArgs) -> ExitCode {
-    let ClusterArgs { data, command } = arguments;
-    run_with_details(command, |command, progress| {
-        call_with_details(&data, command, progress).map_err(|error| with_hint(&error, &data))
-    })
+pub fn run(arguments: &ClusterArgs) -> ExitCode {
+    let node = arguments.target_node.as_deref();
+    let chosen = arguments.command.clone();
+    match Target::new(&arguments.data, &arguments.api).check_option("--node", node.is_some()) {
+        Err(error) => exit_code(Err(error)),
+        // A script that runs in the wrong directory must not drain or remove another node.
+        Ok(Target::DefaultUrl(_)) if node.is_none() && changes_receiver(&chosen) => exit_code(Err(Error::Failed(
+            "no node is running with the data directory ./data; name the node with --node, or its directory with --data".to_owned(),
+        ))),
+        Ok(Target::Socket(data)) => run_with_details(chosen, |command, progress| {
+            call_with_details(data, command, progress).map_err(|error| with_hint(&error, data))
+        }),
+        Ok(Target::Url(api) | Target::DefaultUrl(api)) => run_with_details(chosen, |command, progress| {
+            let answer = Api::connect(api).and_then(|api| call_cluster(&api, command, node, progress));
+            answer.map_err(|error| output::visible(&error.to_string()))
+        }),
+    }
+}
+
+/// Whether the command changes the node that gets it.
+fn changes_receiver(command: &ClusterCommand) -> bool {
+    match command {
+        ClusterCommand::Drain
+        | ClusterCommand::Undrain
+        | ClusterCommand::Leave
+        | ClusterCommand::AcceptLoss { .. }
+        | ClusterCommand::TransferLeadership { .. } => true,
+        ClusterCommand::Status { .. }
+        | ClusterCommand::Rebalance
+        | ClusterCommand::Forget { .. } => false,
+    }
+}
+
+fn call_cluster(
+    api: &Api,
+    command: admin::Command,
+    node: Option<&str>,
+    progress: &mut dyn FnMut(&str),
+) -> Result<WithDetails<Answer>, Error> {
+    let confirmed = || vec![("confirm", Some("true".to_owned()))];
+    let (name, query) = match command {
+        admin::Command::Status => {
+            let report = api.json(api.request(Method::GET, "cluster").query(&[("node", node)]))?;
+            let ClusterWithZones {
+                cluster,
+                zones,
+                flushes,
+                memory,
+                delays,
+                cluster_version,
+                ..
+            } = parse(&report)?;
+            return Ok(WithDetails {
+                inner: Answer::Status(Box::new(cluster.report)),
+                zones,
+                flushes,
+                memory,
+                delays,
+                cluster_version,
+            });
+        }
+        admin::Command::Drain => ("drain", Vec::new()),
+        admin::Command::Undrain => ("undrain", Vec::new()),
+        admin::Command::Rebalance => ("rebalance", Vec::new()),
+        admin::Command::Leave => ("leave", confirmed()),
+        admin::Command::AcceptLoss => ("accept-loss", confirmed()),
+        admin::Command::Forget { node } => ("forget", vec![("member", Some(node))]),
+        admin::Command::TransferLeadership { to, group } => {
+            ("transfer-leadership", vec![("to", to), ("group", group)])
+        }
+        other => return Err(Error::Usage(format!("{other:?} is not a cluster command"))),
+    };
+    let request = api
+        .request(Method::POST, &format!("cluster/{name}"))
+        .query(&query)
+        .query(&[("node", node)]);
+    let finished: CommandResponse = parse(&api.json(request.timeout(LONG))?)?;
+    finished.progress.iter().for_each(|line| progress(line));
+    Ok(Answer::Text(finished.message).into())
 }
 
 /// Adds other ways to reach a node: the data directories of `troupemq local` or directly below the
@@ -165,7 +254,7 @@ pub(super) fn with_hint(error: &CallError, data: &Path) -> String {
 }
 
 /// Like [`run`], with another way to reach the node. `call` gets a function for progress lines.
-pub(super) fn run_with_details(
+fn run_with_details(
     chosen: ClusterCommand,
     call: impl FnOnce(admin::Command, &mut dyn FnMut(&str)) -> Result<WithDetails<Answer>, String>,
 ) -> ExitCode {
@@ -499,7 +588,7 @@ mod tests {
             &["forget", "n3", "--data", "d"],
         ] {
             let parsed = parse_args(args).unwrap();
-            assert_eq!(parsed.data, PathBuf::from("d"));
+            assert_eq!(parsed.data.path, Path::new("d"));
             assert_eq!(
                 command(parsed.command),
                 admin::Command::Forget {
@@ -508,7 +597,7 @@ mod tests {
             );
         }
         let parsed = parse_args(&["transfer-leadership", "--to", "n2", "--group", "meta"]).unwrap();
-        assert_eq!(parsed.data, PathBuf::from("./data"));
+        assert_eq!(parsed.data.path, Path::new("./data"));
         let to = Some("n2".to_owned());
         let group = Some("meta".to_owned());
         assert_eq!(

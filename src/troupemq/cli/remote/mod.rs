@@ -16,10 +16,11 @@ mod output;
 mod payloads;
 mod period;
 mod queue;
+pub mod queues;
 mod reauthorize;
-mod released;
 mod retained;
 mod subscriptions;
+mod target;
 mod top;
 mod trace;
 mod users;
@@ -32,7 +33,6 @@ use clap::Subcommand;
 use super::{EXIT_CONFIG, write_line};
 pub(super) use api::ApiArgs;
 pub(super) use payloads::Payloads;
-pub(super) use released::{add_url_options, ban_add, invocation};
 
 // No doc comment: clap would use it as the description of the program.
 #[derive(Debug, Subcommand)]
@@ -73,9 +73,6 @@ pub enum RemoteCommand {
     LogLevel(management::LogLevelArgs),
     /// Create, list or download diagnostic archives
     Diagnostics(management::DiagnosticsArgs),
-    /// `cluster`, `ban` or `queues` with `--url`.
-    #[command(skip)]
-    Released(released::WithUrl),
 }
 
 /// Why a command failed. Each text says what to do.
@@ -118,7 +115,6 @@ impl RemoteCommand {
             Self::Audit(arguments) => management::audit(&arguments),
             Self::LogLevel(arguments) => management::log_level(&arguments),
             Self::Diagnostics(arguments) => management::diagnostics(&arguments),
-            Self::Released(command) => return released::run(command),
         })
     }
 }

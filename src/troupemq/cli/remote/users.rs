@@ -172,7 +172,6 @@ enum RoleCommand {
     Show(Id),
     /// Add a role, or replace all of its permissions
     #[command(
-        alias = "add",
         group = clap::ArgGroup::new("permissions").required(true).multiple(true)
     )]
     Set {
