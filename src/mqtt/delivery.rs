@@ -39,6 +39,27 @@ pub enum Source {
     Share { group: GroupId, seq: u64 },
     /// The connection's own queue in memory: QoS 0 of a shared subscription.
     Member { group: GroupId },
+    /// One of KubeMQ's patterns, such as a store. No queue of the server holds the delivery.
+    Pattern(PatternSource),
+}
+
+/// Identifies a delivery of one of KubeMQ's patterns.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct PatternSource {
+    /// The subscription's filter as written. It is empty for a reply or a further copy of an event.
+    pub filter: ByteString,
+    /// Chosen by the pattern.
+    pub token: u64,
+}
+
+impl Source {
+    /// The source of a reply or of a further copy of an event. Its end is not reported.
+    pub fn untracked() -> Self {
+        Self::Pattern(PatternSource {
+            filter: ByteString::new(),
+            token: 0,
+        })
+    }
 }
 
 /// A shared subscription of the cluster: messages for it are handed to one member each.

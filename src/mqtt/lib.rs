@@ -26,7 +26,7 @@ pub mod refusal;
 pub mod topic_filter;
 pub mod topic_name;
 
-pub use delivery::{Delivery, GroupId, Source, SubscriptionIds};
+pub use delivery::{Delivery, GroupId, PatternSource, Source, SubscriptionIds};
 pub use message::{Message, Origin};
 pub use packet::{Packet, ProtocolVersion, QoS};
 pub use property::UserProperties;

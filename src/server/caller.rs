@@ -24,6 +24,7 @@ use crate::actor::auth::authorizer::Subject;
 use crate::actor::auth::remote_logins::{HeldLogin, RemoteLogin};
 use crate::actor::auth::{AuthService, log_refusal};
 use crate::actor::context::ServerContext;
+use crate::actor::findings::RefusalCause;
 use crate::actor::mailbox::clock;
 use crate::auth::principal::Refreshed;
 use crate::auth::{CertificateNames, Principal, Refusal, Request, certificate};
@@ -49,11 +50,12 @@ const EXPIRY_CHECK_MAX_MS: u64 = 60_000;
 const START_POLLS_MAX: usize = 40;
 const START_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-const MALFORMED: Refusal = Refusal {
-    code: ReasonCode::BadUserNameOrPassword,
-    reason: "the credentials are malformed",
-};
+const MALFORMED: Refusal = Refusal::credentials(
+    ReasonCode::BadUserNameOrPassword,
+    "the credentials are malformed",
+);
 const BANNED: Refusal = Refusal {
+    cause: RefusalCause::Banned,
     code: ReasonCode::Banned,
     reason: "the client is banned",
 };
@@ -220,7 +222,6 @@ impl Callers {
         let user_name = caller.user_name().map(|name| &**name);
         self.node
             .check_peer_mount_points(&caller.principal, credentials.user_name.as_deref())
-            .map_err(|(_, refusal)| refusal)
             .inspect_err(|refusal| {
                 self.record_refusal(refusal, &credentials, user_name, ip.as_deref())
             })?;
@@ -274,7 +275,6 @@ impl Callers {
             .node
             .topic_access
             .resolve(self.mount_point.as_ref(), user_name, &caller.principal)
-            .map_err(|(_, refusal)| refusal)
             .inspect_err(|refusal| self.record_refusal(refusal, credentials, user_name, ip))?;
         let principal = Principal::clone(&caller.principal).with_mount_point(mount_point);
         self.check_ban(&principal.session_key(&credentials.client_id), ip)?;

@@ -17,13 +17,8 @@ const MAX_INFLIGHT: u16 = 50;
 /// The most QoS 0 bytes that may wait for one client, as in HiveMQ.
 const QOS0_CLIENT_BYTES_MAX: usize = 5_242_880;
 
-/// The actors' settings under the default memory budget.
-pub fn node(settings: &Settings) -> NodeSettings {
-    node_within(settings, &Resources::default())
-}
-
 /// The actors' settings. Byte limits that `settings` leaves open derive from the memory budget.
-pub fn node_within(settings: &Settings, resources: &Resources) -> NodeSettings {
+pub fn node(settings: &Settings, resources: &Resources) -> NodeSettings {
     let incomplete_bytes_max = settings
         .restrictions
         .max_incomplete_packet_memory

@@ -784,12 +784,12 @@ impl Machine {
         match verdict {
             Verdict::Accept { principal, data } => match authentication.will_question(&principal) {
                 None => self.accept(authentication, principal, data, None, out),
-                question => {
-                    authentication.will_check = Some(Box::new(WillCheck {
-                        principal,
-                        data,
-                        question,
-                    }));
+                Some(question) => {
+                    out.push(Effect::Ask {
+                        ticket: authorize::WILL_TICKET,
+                        question: Box::new(question),
+                    });
+                    authentication.will_check = Some(Box::new(WillCheck { principal, data }));
                     self.state = State::Authenticating(Box::new(authentication));
                 }
             },
@@ -797,11 +797,12 @@ impl Machine {
             Verdict::Refuse(Refusal {
                 code: ReasonCode::NotAuthorized,
                 reason,
+                ..
             }) if peer.kubemq => {
                 self.refuse(&peer, ReasonCode::BadUserNameOrPassword, reason, out);
             }
             // [MQTT-4.12.0-4]
-            Verdict::Refuse(Refusal { code, reason }) => self.refuse(&peer, code, reason, out),
+            Verdict::Refuse(Refusal { code, reason, .. }) => self.refuse(&peer, code, reason, out),
             Verdict::Continue { data } => {
                 let challenged = authentication.challenge(data, out);
                 self.state = State::Authenticating(Box::new(authentication));
@@ -890,7 +891,7 @@ impl Machine {
                 _ if !self.backlog.is_empty() => true,
                 Input::Packet(packet, _) if connected.waits_for_subscriptions(packet) => true,
                 Input::Packet(packet, is_bridged) => {
-                    connected.lacks_answers(packet, *is_bridged, now)
+                    connected.lacks_answers(packet, *is_bridged, now, out)
                 }
                 Input::Broken(_) | Input::StreamEnded => false,
             },
@@ -929,7 +930,7 @@ impl Machine {
                 if is_full || connected.waits_for_subscriptions(packet) {
                     return;
                 }
-                if connected.lacks_answers(packet, *is_bridged, now) {
+                if connected.lacks_answers(packet, *is_bridged, now, out) {
                     return self.end_without_answers(now, out);
                 }
             }

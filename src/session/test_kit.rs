@@ -2,12 +2,14 @@
 
 use std::assert_matches;
 use std::cell::Cell;
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use bytestring::ByteString;
 
 use crate::auth::{Principal, Verdict};
+use crate::authorization::Question;
 use crate::interface::auth_input::AuthInput;
 use crate::interface::effect::{Effect, End, Registered, Registration, Ticket};
 use crate::interface::now::Now;
@@ -250,6 +252,7 @@ pub(super) fn brief(effect: &Effect) -> String {
         }
         Effect::Acknowledge { source, outcome } => format!("{source:?} {outcome:?}"),
         Effect::Dropped { reason, .. } => format!("dropped {reason:?}"),
+        Effect::Ask { question, .. } => format!("ask about {}", question.topic),
         Effect::NotSent(packet) => format!("{} not sent", packet.packet),
         Effect::Expired { .. } => "expired".to_owned(),
         Effect::End(End {
@@ -340,6 +343,8 @@ pub(super) fn ended_by_server(version: ProtocolVersion, code: ReasonCode) -> Vec
 pub(super) struct Rig {
     pub(super) machine: Machine,
     pub(super) now: Now,
+    /// The content of each `Effect::Ask`, which `run` does not return.
+    pub(super) questions: VecDeque<(Ticket, Question)>,
     ids: Cell<u32>,
 }
 
@@ -352,6 +357,7 @@ impl Rig {
         Self {
             machine: Machine::new(Arc::new(settings), now),
             now,
+            questions: VecDeque::new(),
             ids: Cell::new(0),
         }
     }
@@ -442,7 +448,7 @@ impl Rig {
         };
         self.machine
             .handle_packet(packet, &assigned_id, self.now, &mut out);
-        out
+        self.without_questions(out)
     }
 
     pub(super) fn publish(&mut self, publish: Publish) -> Vec<Effect> {
@@ -481,6 +487,18 @@ impl Rig {
     ) -> Vec<Effect> {
         let mut out = Vec::new();
         act(&mut self.machine, self.now, &mut out);
+        self.without_questions(out)
+    }
+
+    fn without_questions(&mut self, mut out: Vec<Effect>) -> Vec<Effect> {
+        out.retain(|effect| {
+            let Effect::Ask { ticket, question } = effect else {
+                return true;
+            };
+            self.questions
+                .push_back((*ticket, Question::clone(question)));
+            false
+        });
         out
     }
 

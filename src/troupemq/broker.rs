@@ -22,17 +22,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix_rt::Arbiter;
-use tokio_util::sync::DropGuard;
 
 use self::start::Startup;
 use crate::actor::ServerContext;
-use crate::actor::context::resources::Resources;
 use crate::admin::AdminHandle;
 use crate::cluster::{Cluster, ClusterError};
-use crate::config::{Config, Settings};
+use crate::config::Config;
 use crate::listener::open_files::TooFewFiles;
 use crate::listener::{Bound, ListenerError};
-use crate::service::ServiceContext;
+use crate::service::{ServiceContext, StartError};
 use crate::storage::{Storage, StorageError};
 use crate::telemetry::MetricsError;
 use troupemq_http::rest::ApiServer;
@@ -55,23 +53,33 @@ pub enum BrokerError {
     Metrics(#[from] MetricsError),
     #[error("{0}")]
     OpenFiles(#[from] TooFewFiles),
-    /// Threads or a configured service could not be started.
-    #[error("{}{}", if is_service_failure(.0) { "" } else { "cannot start threads: " }, .0)]
-    Runtime(#[source] std::io::Error),
+    #[error("cannot start threads: {0}")]
+    Threads(#[source] std::io::Error),
+    /// A configured service could not be started.
+    #[error("{0}")]
+    Service(String),
+    /// The start found damaged data, which the next start puts in quarantine.
+    #[error("{0}")]
+    RestartNeeded(String),
     #[error("a broker component stopped during startup")]
     Stopped,
 }
 
-/// Marks the error of a service inside `BrokerError::Runtime`. The released enum cannot gain a
-/// variant.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-struct ServiceFailure(String);
+impl From<StartError> for BrokerError {
+    fn from(StartError(text): StartError) -> Self {
+        Self::Service(text)
+    }
+}
 
-fn is_service_failure(error: &std::io::Error) -> bool {
-    error
-        .get_ref()
-        .is_some_and(|inner| inner.is::<ServiceFailure>() || inner.is::<restart::RestartNeeded>())
+/// The inputs of a node's start.
+pub struct StartOptions<'a> {
+    pub config: &'a Arc<Config>,
+    /// Where `config` was read from.
+    pub file: Option<&'a Path>,
+    pub data: &'a Path,
+    /// Where a node without a configuration file serves the REST API and the console. If that port
+    /// is taken, they use a free one.
+    pub console: Option<SocketAddr>,
 }
 
 /// A running broker.
@@ -98,10 +106,7 @@ pub struct Broker {
     declared: actix_rt::task::JoinHandle<()>,
     /// Measures the overload level.
     overload: actix_rt::task::JoinHandle<()>,
-    /// `None` if the broker was started from `Settings` alone.
-    services: Option<ServiceContext>,
-    /// Stops the admin service of such a broker.
-    admin_service: Option<DropGuard>,
+    services: ServiceContext,
     /// Retires the consumers that are not configured any more.
     orphans: Option<actix_rt::task::JoinHandle<()>>,
 }
@@ -109,62 +114,8 @@ pub struct Broker {
 impl Broker {
     /// Starts the node. On return the listeners are bound, but a CONNECT waits until the node is
     /// ready. Must be called inside an actix `System`.
-    pub async fn start(settings: &Settings, data: &Path) -> Result<Self, BrokerError> {
-        Self::start_with(settings, Resources::default(), data).await
-    }
-
-    /// Like [`Self::start`], with the byte limits of `<resources>` instead of their defaults.
-    pub async fn start_with(
-        settings: &Settings,
-        resources: Resources,
-        data: &Path,
-    ) -> Result<Self, BrokerError> {
-        Box::pin(
-            Startup {
-                settings,
-                resources,
-                data,
-                config: None,
-                file: None,
-                console: None,
-            }
-            .run(),
-        )
-        .await
-    }
-
-    /// Like [`Self::start`], with all sections and the services that they configure. `file` is
-    /// where the configuration was read from.
-    pub async fn start_configured(
-        config: Arc<Config>,
-        file: Option<&Path>,
-        data: &Path,
-    ) -> Result<Self, BrokerError> {
-        Box::pin(
-            Startup {
-                file,
-                ..Startup::configured(&config, data)
-            }
-            .run(),
-        )
-        .await
-    }
-
-    /// Like [`Self::start_configured`] without a file, and serves the REST API and the console on
-    /// `console`. If that port is taken, they use a free one.
-    pub async fn start_with_console(
-        config: Arc<Config>,
-        console: SocketAddr,
-        data: &Path,
-    ) -> Result<Self, BrokerError> {
-        Box::pin(
-            Startup {
-                console: Some(console),
-                ..Startup::configured(&config, data)
-            }
-            .run(),
-        )
-        .await
+    pub async fn start(options: StartOptions<'_>) -> Result<Self, BrokerError> {
+        Box::pin(Startup::new(&options).run()).await
     }
 
     /// Resolves when the node is ready for clients.
@@ -187,9 +138,9 @@ impl Broker {
         &self.http
     }
 
-    /// The configured services. `None` unless the node was started with [`Self::start_configured`].
-    pub fn services(&self) -> Option<&ServiceContext> {
-        self.services.as_ref()
+    /// The configured services.
+    pub fn services(&self) -> &ServiceContext {
+        &self.services
     }
 
     pub fn cluster(&self) -> &Cluster {

@@ -9,13 +9,12 @@ use std::time::{Duration, Instant};
 
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
-use troupemq::broker::{Broker, reachable};
+use troupemq::broker::{Broker, BrokerError, StartOptions, reachable};
 use troupemq::cli::{self, EXIT_CONFIG, StartArgs};
 use troupemq_cluster::clock::{aligned_deadline, sleep_until_aligned, start_tick};
 use troupemq_config::Config;
 use troupemq_http::Surface;
 use troupemq_server::listener::open_files;
-use troupemq_server::service::ServiceContext;
 use troupemq_telemetry::logging;
 
 #[cfg(not(troupemq_system_allocator))]
@@ -67,22 +66,15 @@ async fn run(config: Arc<Config>, console: Option<SocketAddr>, arguments: &Start
     .map(signal) else {
         return fail("cannot install signal handlers");
     };
-    let started = match console {
-        None => {
-            Broker::start_configured(
-                Arc::clone(&config),
-                arguments.config.as_deref(),
-                &arguments.data,
-            )
-            .await
-        }
-        Some(console) => {
-            Broker::start_with_console(Arc::clone(&config), console, &arguments.data).await
-        }
+    let options = StartOptions {
+        config: &config,
+        file: arguments.config.as_deref(),
+        data: &arguments.data,
+        console,
     };
-    let broker = match started {
+    let broker = match Broker::start(options).await {
         Ok(broker) => broker,
-        Err(error) if error.needs_restart() => restart(&error.to_string(), None),
+        Err(BrokerError::RestartNeeded(reason)) => restart(&reason, None),
         Err(error) => return fail(&error.to_string()),
     };
     let mut restart_reason = None;
@@ -115,7 +107,7 @@ async fn run(config: Arc<Config>, console: Option<SocketAddr>, arguments: &Start
                 }
             }
             () = &mut may_stop, if is_signalled => break,
-            _ = hangup.recv() => broker.services().into_iter().for_each(ServiceContext::request_reload),
+            _ = hangup.recv() => broker.services().request_reload(),
             () = broker.left() => {
                 tracing::info!("left the cluster");
                 break;
@@ -215,11 +207,7 @@ fn announce(broker: &Broker, config: &Config, file: Option<&Path>, began: Instan
         };
         println!("  {what:<20} http://{}{path}", reachable(http.local_addr));
     }
-    for (what, address) in broker
-        .services()
-        .map(ServiceContext::endpoints)
-        .unwrap_or_default()
-    {
+    for (what, address) in broker.services().endpoints() {
         println!("  {what:<20} {address}");
     }
     if let Some(listener) = broker

@@ -6,11 +6,12 @@
 
 use std::collections::HashMap;
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytestring::ByteString;
+use troupemq_core::routing::FilterIndex;
 
 use super::FileRbacSettings;
 use super::elements::CREDENTIALS;
@@ -82,10 +83,57 @@ macro_rules! hide {
 }
 hide!(Password, Hash, ScramVerifier);
 
-#[derive(Debug, PartialEq, Eq)]
 pub struct Role {
     pub id: ByteString,
     pub permissions: Vec<Permission>,
+    /// Built at its first use. All clients of the role share it.
+    index: OnceLock<Box<FilterIndex>>,
+}
+
+impl Role {
+    pub fn new(id: ByteString, permissions: Vec<Permission>) -> Self {
+        Self {
+            id,
+            permissions,
+            index: OnceLock::new(),
+        }
+    }
+
+    /// Finds the positions of the permissions that can apply to a topic.
+    pub fn index(&self) -> &FilterIndex {
+        self.index
+            .get_or_init(|| Box::new(Self::index_of(self.permissions.iter())))
+    }
+
+    /// An index of permissions that holds for every client id and user name.
+    pub fn index_of<'a>(permissions: impl Iterator<Item = &'a Permission>) -> FilterIndex {
+        /// Stands for a client's names. No valid filter contains it.
+        const PLACEHOLDER: &str = "\0";
+        let names = super::Substitutes {
+            client_id: PLACEHOLDER,
+            user_name: Some(PLACEHOLDER),
+        };
+        let filters = permissions.map(|it| it.topic.text(names).unwrap_or_default());
+        FilterIndex::new(filters, PLACEHOLDER.chars().next())
+    }
+}
+
+/// The index follows from the permissions, so it is neither compared nor shown.
+impl PartialEq for Role {
+    fn eq(&self, other: &Self) -> bool {
+        self.id == other.id && self.permissions == other.permissions
+    }
+}
+
+impl Eq for Role {}
+
+impl fmt::Debug for Role {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Role")
+            .field("id", &self.id)
+            .field("permissions", &self.permissions)
+            .finish_non_exhaustive()
+    }
 }
 
 /// Allows publishing or subscribing to a topic filter.
@@ -207,10 +255,7 @@ fn roles(root: &Node<'_>, report: &Report) -> HashMap<ByteString, Arc<Role>> {
                 quote(id)
             ));
         }
-        let entry = Arc::new(Role {
-            id: id.into(),
-            permissions,
-        });
+        let entry = Arc::new(Role::new(id.into(), permissions));
         if roles.insert(ByteString::from(id), entry).is_some() {
             role.error(format!(
                 "duplicate role {}; remove or rename one of them",

@@ -165,12 +165,8 @@ impl Grant {
                 name,
             )?,
             is_superuser: member(answer, "is_superuser", "true or false", flag)?.unwrap_or(false),
-            permissions: permissions.map(|permissions| {
-                Arc::new(Role {
-                    id: ByteString::new(),
-                    permissions,
-                })
-            }),
+            permissions: permissions
+                .map(|permissions| Arc::new(Role::new(ByteString::new(), permissions))),
             role_names: member(answer, "roles", "an array of up to 100 names", names)?,
             expires_at_ms: member(answer, "expire_at", "whole seconds since 1970", date)?,
             attribute_names: AttributeNames::from_json(

@@ -173,7 +173,7 @@ fn preflight() -> Response {
         .header("Access-Control-Max-Age", "600")
 }
 
-fn refused(request: &Request, Refusal { code, reason }: Refusal) -> Response {
+fn refused(request: &Request, Refusal { code, reason, .. }: Refusal) -> Response {
     let response = match code {
         ReasonCode::ServerBusy | ReasonCode::ServerUnavailable => {
             return Response::unavailable(reason);

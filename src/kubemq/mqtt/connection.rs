@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use troupemq_cluster::PublishSequence;
-use troupemq_mqtt::{Message, ReasonCode};
+use troupemq_mqtt::{Message, PatternSource, ReasonCode};
 use troupemq_server::actor::mailbox::patterns::{
-    Answer, Exchange, Finish, Note, Outlet, PatternClient, PatternConnection, PatternSource,
+    Answer, Exchange, Finish, Note, Outlet, PatternClient, PatternConnection,
 };
 use troupemq_session::kubemq::{Pattern, Subscribed, channel};
 

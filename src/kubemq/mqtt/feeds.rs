@@ -15,8 +15,8 @@ use futures_util::future::join_all;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::task::AbortOnDropHandle;
-use troupemq_mqtt::ReasonCode;
-use troupemq_server::actor::mailbox::patterns::{Answer, Finish, PatternSource};
+use troupemq_mqtt::{PatternSource, ReasonCode};
+use troupemq_server::actor::mailbox::patterns::{Answer, Finish};
 use troupemq_session::kubemq::{Pattern, Subscribed, marker};
 use troupemq_telemetry::{RateLimited, warn_limited};
 
@@ -296,7 +296,7 @@ impl Feeds {
         let dup = event
             .and_then(|event| window.track(|progress| progress.sent(event)))
             .unwrap_or(false);
-        self.session.entry.outlet.deliver_with_dup(
+        self.session.entry.outlet.deliver(
             PatternSource {
                 filter: window.subscribed.written.clone(),
                 token,

@@ -129,7 +129,7 @@ pub struct Finding {
     pub last_at_ms: u64,
     /// The latest ones, newest first.
     pub subjects: Vec<String>,
-    /// The cause of a refused connect. Without it, `explain::cause_of` finds it by the reason.
+    /// The cause of a refused connect.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refusal: Option<RefusalCause>,
 }

@@ -47,7 +47,7 @@ fn node(resources: &ResourceSettings, change: impl FnOnce(&mut Settings)) -> Ser
     let addons = AddonSettings::new(&settings.addons, settings.mqtt.message_expiry_max_s);
     let renderer = Arc::new(AddonRenderer::new(addons, Arc::clone(&metrics)));
     let node = ServerContext::new(
-        crate::settings::node_within(&settings, &resources),
+        crate::settings::node(&settings, &resources),
         metrics,
         renderer,
     );

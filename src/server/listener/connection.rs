@@ -67,13 +67,7 @@ impl Endpoint {
     ///
     /// # Errors
     /// The peer violated a protocol, a step timed out, or the network failed.
-    pub async fn open(&self, stream: TcpStream, peer: SocketAddr) -> io::Result<Option<Opened>> {
-        self.open_with(stream, peer, &ListenerOptions::default())
-            .await
-    }
-
-    /// Like [`Self::open`], with the listener's trusted proxies.
-    pub(super) async fn open_with(
+    pub(super) async fn open(
         &self,
         mut stream: TcpStream,
         peer: SocketAddr,
@@ -167,7 +161,7 @@ impl Endpoint {
                     if is_closed(socket.tcp()) {
                         return Err(io::ErrorKind::UnexpectedEof.into());
                     }
-                    let upgrade = websocket::upgrade_with(socket, endpoint, options, from_proxy);
+                    let upgrade = websocket::upgrade(socket, endpoint, options, from_proxy);
                     permit.run(Box::pin(upgrade)).await?
                 };
                 let (socket, client) = with_timeout(self.idle_timeout, upgrade).await?;

@@ -78,7 +78,9 @@ impl Rig {
         let address = listener.local_addr().unwrap();
         let serve = async {
             let (stream, peer) = listener.accept().await.unwrap();
-            self.endpoint.open(stream, peer).await
+            self.endpoint
+                .open(stream, peer, &ListenerOptions::default())
+                .await
         };
         let call = async { client(TcpStream::connect(address).await.unwrap()).await };
         tokio::join!(serve, call)

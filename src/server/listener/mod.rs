@@ -107,64 +107,33 @@ struct Listener {
     port: Arc<ClientPort>,
 }
 
-/// Binds one socket per arbiter and starts an accept loop on each. `local` returns the current
-/// arbiter's state. Must be called inside a runtime, because it spawns the TLS file watcher.
+/// The inputs that are the same for all listeners of a node.
+pub struct Shared<'a> {
+    pub arbiters: &'a [ArbiterHandle],
+    /// Returns the current arbiter's state.
+    pub local: fn() -> Option<Rc<Local>>,
+    pub no_connect_idle_timeout_ms: u64,
+    pub files: FileBudget,
+    pub tickets: &'a NodeTickets,
+}
+
+/// Binds one socket per arbiter and starts an accept loop on each. Must be called inside a runtime,
+/// because it spawns the TLS file watcher.
 ///
 /// # Errors
 /// The port is in use, or the TLS files are unusable.
 pub fn start(
     settings: &ListenerSettings,
-    arbiters: &[ArbiterHandle],
-    local: fn() -> Option<Rc<Local>>,
-    no_connect_idle_timeout_ms: u64,
-    files: FileBudget,
+    options: ListenerOptions,
+    shared: &Shared<'_>,
 ) -> Result<Bound, ListenerError> {
-    start_with(
-        settings,
-        ListenerOptions::default(),
+    let Shared {
         arbiters,
         local,
         no_connect_idle_timeout_ms,
         files,
-    )
-}
-
-/// Like [`start`], with the listener's options.
-///
-/// # Errors
-/// As for [`start`].
-pub fn start_with(
-    settings: &ListenerSettings,
-    options: ListenerOptions,
-    arbiters: &[ArbiterHandle],
-    local: fn() -> Option<Rc<Local>>,
-    no_connect_idle_timeout_ms: u64,
-    files: FileBudget,
-) -> Result<Bound, ListenerError> {
-    start_with_tickets(
-        settings,
-        options,
-        arbiters,
-        local,
-        no_connect_idle_timeout_ms,
-        files,
-        None,
-    )
-}
-
-/// Like [`start_with`]. Without `tickets`, only this listener resumes its TLS sessions.
-///
-/// # Errors
-/// As for [`start`].
-pub fn start_with_tickets(
-    settings: &ListenerSettings,
-    options: ListenerOptions,
-    arbiters: &[ArbiterHandle],
-    local: fn() -> Option<Rc<Local>>,
-    no_connect_idle_timeout_ms: u64,
-    files: FileBudget,
-    tickets: Option<&NodeTickets>,
-) -> Result<Bound, ListenerError> {
+        tickets,
+    } = *shared;
     let stop = CancellationToken::new();
     let tls = start_tls(settings, &options, tickets, &stop)?;
     let wanted = SocketAddr::new(settings.bind_address, settings.port);
@@ -249,14 +218,14 @@ pub fn start_with_tickets(
 fn start_tls(
     settings: &ListenerSettings,
     options: &ListenerOptions,
-    tickets: Option<&NodeTickets>,
+    tickets: &NodeTickets,
     stop: &CancellationToken,
 ) -> Result<Option<Arc<tls::Acceptor>>, ListenerError> {
     let Some(tls) = &settings.tls else {
         return Ok(None);
     };
     let name = settings.name.clone();
-    let keys = tickets.map(|it| Arc::clone(&it.keys)).unwrap_or_default();
+    let keys = Arc::clone(&tickets.keys);
     let (reloader, config) =
         Reloader::start_with(Arc::clone(tls), options.clone(), keys).map_err(|source| {
             ListenerError::Tls {
@@ -265,7 +234,7 @@ fn start_tls(
             }
         })?;
     let acceptor = tls::Acceptor::new(config, limit(tls.handshake_timeout_ms));
-    let current = Arc::new(acceptor.counting(tickets.cloned()));
+    let current = Arc::new(acceptor.counting(Some(tickets.clone())));
     actix_rt::spawn(reload::watch(
         name,
         reloader,
@@ -321,7 +290,7 @@ fn open(local: Rc<Local>, listener: Arc<Listener>, stream: TcpStream, peer: Sock
         let Listener {
             endpoint, options, ..
         } = &*listener;
-        let handshake = pin!(endpoint.open_with(stream, peer, options));
+        let handshake = pin!(endpoint.open(stream, peer, options));
         let memory = local.node().memory_admission();
         memory.connection_opened(false);
         let outcome = match &mut ticket {

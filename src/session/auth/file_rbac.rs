@@ -12,6 +12,7 @@ use super::scram::{self, Directory, Mechanism};
 use super::{Answer, Authenticator, Exchange, Principal, Refusal, Request, Verdict, password};
 use crate::config::rbac::{Credentials, FileRbacSettings, Password, Role, ScramVerifier};
 use crate::mqtt::ReasonCode;
+use crate::signal::refusal::RefusalCause;
 
 /// The authenticator, with the currently loaded users. Clones share them.
 ///
@@ -244,25 +245,26 @@ impl FileRbac {
 }
 
 /// The text matches HiveMQ's.
-pub(super) const MISSING: Refusal = Refusal {
-    code: ReasonCode::BadUserNameOrPassword,
-    reason: "Authentication failed because username or password are missing",
-};
+pub(super) const MISSING: Refusal = Refusal::credentials(
+    ReasonCode::BadUserNameOrPassword,
+    "Authentication failed because username or password are missing",
+);
 
 /// Refuses names that would be wildcards in a permission.
 pub(super) fn check_names(client_id: &str, user: &str) -> Option<Refusal> {
     if client_id.contains(['#', '+']) {
         let reason = "The characters '#' and '+' are not allowed in the client identifier";
         return Some(Refusal {
+            cause: RefusalCause::Other,
             code: ReasonCode::ClientIdentifierNotValid,
             reason,
         });
     }
     let reason = "The characters '#' and '+' are not allowed in the username";
-    user.contains(['#', '+']).then_some(Refusal {
-        code: ReasonCode::BadUserNameOrPassword,
+    user.contains(['#', '+']).then_some(Refusal::credentials(
+        ReasonCode::BadUserNameOrPassword,
         reason,
-    })
+    ))
 }
 
 impl Authenticator for FileRbac {

@@ -71,10 +71,7 @@ fn credentials() -> Credentials {
 
 /// Allows nothing, since these tests cover only authentication.
 fn role() -> Arc<Role> {
-    Arc::new(Role {
-        id: "r".into(),
-        permissions: Vec::new(),
-    })
+    Arc::new(Role::new("r".into(), Vec::new()))
 }
 
 fn rbac(settings: FileRbacSettings) -> FileRbac {

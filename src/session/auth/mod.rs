@@ -33,6 +33,7 @@ pub use scram::Exchange;
 
 pub use crate::config::attributes::Attributes;
 use crate::mqtt::ReasonCode;
+use crate::signal::refusal::RefusalCause;
 
 /// A client's credentials, and facts about its connection.
 #[derive(Clone, Default)]
@@ -124,7 +125,7 @@ impl Answer {
     }
 
     pub(crate) fn refuse(code: ReasonCode, reason: &'static str) -> Self {
-        Self::Decided(Verdict::Refuse(Refusal { code, reason }))
+        Self::Decided(Verdict::Refuse(Refusal::credentials(code, reason)))
     }
 }
 
@@ -146,6 +147,8 @@ pub enum Verdict {
 /// Why a client is refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Refusal {
+    /// For the metrics, `event.log` and the diagnosis of the client.
+    pub cause: RefusalCause,
     /// For CONNACK.
     pub code: ReasonCode,
     /// The Reason String. It must not help an attacker guess credentials.
@@ -155,26 +158,40 @@ pub struct Refusal {
 impl Refusal {
     /// Used for both an unknown user and a wrong password. The text matches HiveMQ's.
     pub const CREDENTIALS: Self = Self {
+        cause: RefusalCause::Credentials,
         code: ReasonCode::NotAuthorized,
         reason: "Authentication failed because of invalid credentials",
     };
     pub const METHOD: Self = Self {
+        cause: RefusalCause::AuthenticationMethod,
         code: ReasonCode::BadAuthenticationMethod,
         reason: "authentication method is not supported",
     };
     /// Too many authentications are in progress.
     pub const BUSY: Self = Self {
+        cause: RefusalCause::LoginOverload,
         code: ReasonCode::ServerBusy,
         reason: "too many clients log in at this moment",
     };
     /// A service that authentication depends on gives no usable answer.
     pub const UNAVAILABLE: Self = Self {
+        cause: RefusalCause::AuthenticationUnavailable,
         code: ReasonCode::ServerUnavailable,
         reason: "the authentication service is unavailable, try again later",
     };
     /// The same login failed several times within seconds.
     pub const TOO_MANY_FAILURES: Self = Self {
+        cause: RefusalCause::TooManyFailures,
         code: ReasonCode::ConnectionRateExceeded,
         reason: "too many failed logins, try again in a few seconds",
     };
+
+    /// A refusal of the client's credentials that has no more specific cause.
+    pub const fn credentials(code: ReasonCode, reason: &'static str) -> Self {
+        Self {
+            cause: RefusalCause::Credentials,
+            code,
+            reason,
+        }
+    }
 }

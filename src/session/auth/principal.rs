@@ -12,7 +12,7 @@ use super::mosquitto::{AclGrant, PasswordLogin};
 use crate::config::attributes::AttributeNames;
 use crate::config::rbac::{Activity, Permission, Retain, Role, Share, Substitutes};
 use crate::mqtt::{QoS, SubscriptionFilter, topic_filter, topic_name};
-use role_index::RoleIndexes;
+use role_index::LazySearch;
 use scope::Scope;
 
 /// An authenticated client. `FileRbac::refresh` gives its permissions after the file has changed.
@@ -23,7 +23,7 @@ pub struct Principal {
     /// `None`: everything is allowed, unless there is an ACL.
     roles: Option<Arc<[Arc<Role>]>>,
     /// Reset this whenever `roles` changes.
-    indexes: RoleIndexes,
+    search: LazySearch,
     /// Decides instead of the roles.
     acl: Option<Box<AclGrant>>,
     /// Set if the client logged in with a Mosquitto password file.
@@ -262,7 +262,7 @@ impl Principal {
         } else {
             Refreshed::Changed(Self {
                 roles: Some(roles),
-                indexes: RoleIndexes::default(),
+                search: LazySearch::default(),
                 ..self.clone()
             })
         }
@@ -412,16 +412,8 @@ impl Principal {
                 .is_some_and(|filter| fits(permission, &filter))
         };
         let roles = self.roles.as_deref()?;
-        let indexes = self.indexes.of(roles);
-        if indexes.is_empty() {
-            return self.rules().find(applies);
-        }
         let values = [names.client_id, names.user_name.unwrap_or_default()];
-        indexes.iter().enumerate().find_map(|(first, index)| {
-            index
-                .candidates(roles.get(first..)?, asked, values)
-                .find(applies)
-        })
+        self.search.of(roles).find(roles, asked, values, applies)
     }
 }
 

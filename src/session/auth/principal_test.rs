@@ -1,5 +1,6 @@
 //! Table tests of publish and subscribe permissions.
 
+use super::role_index::Search;
 use super::*;
 use crate::config::rbac::Template;
 
@@ -17,10 +18,7 @@ fn permission(topic: &str) -> Permission {
 }
 
 fn principal(permissions: Vec<Permission>) -> Principal {
-    let role = Arc::new(Role {
-        id: "r".into(),
-        permissions,
-    });
+    let role = Arc::new(Role::new("r".into(), permissions));
     Principal::with_roles("u".into(), "c".into(), [role].into())
 }
 
@@ -173,7 +171,7 @@ fn with_a_thousand_rules(prefix: &str) -> Principal {
 }
 
 #[test]
-fn a_check_visits_one_of_a_thousand_rules_in_an_index_that_clients_share() {
+fn a_check_visits_one_of_a_thousand_rules() {
     let one = with_a_thousand_rules("dev");
     let visits = std::cell::Cell::new(0);
     one.find_rule("dev/a/700/state", |_, _| {
@@ -181,12 +179,6 @@ fn a_check_visits_one_of_a_thousand_rules_in_an_index_that_clients_share() {
         false
     });
     assert_eq!(visits.get(), 1);
-    let roles = one.roles.clone().unwrap();
-    let other = Principal::with_roles("v".into(), "d".into(), Arc::clone(&roles));
-    assert!(Arc::ptr_eq(
-        &one.indexes.of(&roles)[0],
-        &other.indexes.of(&roles)[0]
-    ));
 }
 
 #[test]
@@ -205,7 +197,7 @@ fn a_changed_role_gets_a_new_index() {
 
 #[test]
 fn many_roles_take_one_search_unless_their_merged_index_is_too_large() {
-    for (count, rules, searches) in [(3, 10, 3), (64, 10, 1), (9, 20_000, 9)] {
+    for (count, rules, is_merged) in [(3, 10, false), (64, 10, true), (9, 20_000, false)] {
         let role = |number| {
             // The second role is empty.
             let mut permissions =
@@ -213,14 +205,18 @@ fn many_roles_take_one_search_unless_their_merged_index_is_too_large() {
             if number > 1 {
                 permissions.push(permission("common"));
             }
-            Arc::new(Role {
-                id: format!("r{number}").into(),
-                permissions,
-            })
+            Arc::new(Role::new(format!("r{number}").into(), permissions))
         };
         let roles: Arc<[Arc<Role>]> = (0..count).map(role).collect();
         let who = Principal::with_roles("u".into(), "c".into(), Arc::clone(&roles));
-        assert_eq!(who.indexes.of(&roles).len(), searches);
+        let other = Principal::with_roles("v".into(), "d".into(), Arc::clone(&roles));
+        match [&who, &other].map(|it| it.search.of(&roles)) {
+            [Search::Merged(one), Search::Merged(two)] => {
+                assert!(is_merged && Arc::ptr_eq(one, two));
+            }
+            [Search::EachRole, Search::EachRole] => assert!(!is_merged),
+            _ => panic!("{count} roles are scanned, or searched in two ways"),
+        }
         assert_eq!(
             ["t/0", "t/1", "t/2", "common"]
                 .map(|topic| Some(&*who.rule_to_publish(topic, Q[0], false)?.0.id)),

@@ -4,6 +4,7 @@
 
 use super::cache::{Cache, ENTRIES_MAX};
 use super::{Key, Question, ServiceAnswer};
+use crate::interface::effect::{Effect, Ticket};
 
 /// After a request has taken this long to fail, the other filters of its SUBSCRIBE are not asked
 /// about. Each could take another timeout. After two such failures in a row, that holds for all
@@ -15,6 +16,7 @@ pub(crate) struct Lookup {
     cache: Cache,
     /// The unanswered requests.
     requests: Vec<Request>,
+    /// The id of a request is its ticket. The ids start at 1.
     last_id: u64,
     /// The id of the request that the next packet waits for.
     awaited: Option<u64>,
@@ -35,7 +37,6 @@ struct Request {
     id: u64,
     question: Question,
     asked_at_ms: u64,
-    is_sent: bool,
 }
 
 impl Lookup {
@@ -53,19 +54,19 @@ impl Lookup {
     }
 
     /// Adds the cached answer for the next packet. Returns false if there is none.
-    pub(crate) fn add_cached(&mut self, key: Key<'_>, now_ms: u64) -> bool {
+    pub(crate) fn add_cached(&mut self, key: Key<'_>, now_ms: u64, out: &mut Vec<Effect>) -> bool {
         let Some((answer, is_due)) = self.cache.get(key, now_ms) else {
             return false;
         };
         self.answers.push(answer);
         if is_due && self.requests.len() < ENTRIES_MAX {
-            self.request(key, now_ms);
+            self.request(key, now_ms, out);
         }
         true
     }
 
     /// Makes the next packet wait for an answer, unless it shares an earlier failure.
-    pub(crate) fn ask(&mut self, key: Key<'_>, now_ms: u64) {
+    pub(crate) fn ask(&mut self, key: Key<'_>, now_ms: u64, out: &mut Vec<Effect>) {
         if self.unasked > 0
             || self
                 .failures
@@ -74,27 +75,20 @@ impl Lookup {
         {
             self.answers.push(ServiceAnswer::Unavailable);
         } else {
-            self.awaited = Some(self.request(key, now_ms));
+            self.awaited = Some(self.request(key, now_ms, out));
         }
     }
 
     /// Requests an answer for the cache, which a later packet will need.
-    pub(crate) fn prefetch(&mut self, key: Key<'_>, now_ms: u64) {
+    pub(crate) fn prefetch(&mut self, key: Key<'_>, now_ms: u64, out: &mut Vec<Effect>) {
         if self.requests.len() < ENTRIES_MAX && self.cache.get(key, now_ms).is_none() {
-            self.request(key, now_ms);
+            self.request(key, now_ms, out);
         }
     }
 
     /// Passes over a filter that is refused whatever the service says.
     pub(crate) fn skip(&mut self) {
         self.answers.push(ServiceAnswer::Deny);
-    }
-
-    /// A request that the caller has not seen yet, with its id. The ids start at 1.
-    pub(crate) fn take_request(&mut self) -> Option<(u64, Question)> {
-        let request = self.requests.iter_mut().find(|request| !request.is_sent)?;
-        request.is_sent = true;
-        Some((request.id, request.question.clone()))
     }
 
     /// Records the answer to a request. `waiting` is the number of packets that wait now.
@@ -159,7 +153,7 @@ impl Lookup {
 
     /// Joins an equal request, so that an older answer cannot replace a newer one.
     #[cold]
-    fn request(&mut self, key: Key<'_>, now_ms: u64) -> u64 {
+    fn request(&mut self, key: Key<'_>, now_ms: u64, out: &mut Vec<Effect>) -> u64 {
         if let Some(equal) = self
             .requests
             .iter()
@@ -172,7 +166,10 @@ impl Lookup {
             id: self.last_id,
             question: key.question(),
             asked_at_ms: now_ms,
-            is_sent: false,
+        });
+        out.push(Effect::Ask {
+            ticket: Ticket(self.last_id),
+            question: Box::new(key.question()),
         });
         self.last_id
     }

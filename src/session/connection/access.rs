@@ -8,6 +8,7 @@ use super::inbound::check_topic;
 use crate::authorization::lookup::Lookup;
 use crate::authorization::{Decision, Key, ServiceAnswer};
 use crate::interface::activity::{Denial, Reports};
+use crate::interface::effect::Effect;
 use crate::interface::now::Now;
 use crate::lazy_box::LazyBox;
 use crate::mqtt::packet::{Publish, Subscribe, SubscriptionRequest};
@@ -25,14 +26,20 @@ impl Connected {
     /// Collects the service's answers for the next packet. Returns true while the packet must wait
     /// for one.
     #[inline]
-    pub(crate) fn lacks_answers(&mut self, packet: &Packet, is_bridged: bool, now: Now) -> bool {
+    pub(crate) fn lacks_answers(
+        &mut self,
+        packet: &Packet,
+        is_bridged: bool,
+        now: Now,
+        out: &mut Vec<Effect>,
+    ) -> bool {
         if !self.principal.asks_service() {
             return false;
         }
         match packet {
             _ if self.awaits_answer() => {}
-            Packet::Publish(publish) => self.look_up_publish(publish, is_bridged, now),
-            Packet::Subscribe(subscribe) => self.look_up_filters(subscribe, now),
+            Packet::Publish(publish) => self.look_up_publish(publish, is_bridged, now, out),
+            Packet::Subscribe(subscribe) => self.look_up_filters(subscribe, now, out),
             _ => {}
         }
         self.awaits_answer()
@@ -129,7 +136,7 @@ impl Connected {
         }
     }
 
-    pub(crate) fn prefetch_answer(&mut self, publish: &Publish, now: Now) {
+    pub(crate) fn prefetch_answer(&mut self, publish: &Publish, now: Now, out: &mut Vec<Effect>) {
         let topic = &publish.topic;
         if self.principal.answer_ttl_ms().is_some_and(|ms| ms > 0)
             && !topic.is_empty()
@@ -137,11 +144,17 @@ impl Connected {
             && check_topic(topic, &self.settings).is_ok()
         {
             let key = Key::publish(topic, publish.qos, publish.retain);
-            self.access.get_mut().lookup.prefetch(key, now.mono_ms);
+            self.access.get_mut().lookup.prefetch(key, now.mono_ms, out);
         }
     }
 
-    fn look_up_publish(&mut self, publish: &Publish, is_bridged: bool, now: Now) {
+    fn look_up_publish(
+        &mut self,
+        publish: &Publish,
+        is_bridged: bool,
+        now: Now,
+        out: &mut Vec<Effect>,
+    ) {
         let lookup = &mut self.access.get_mut().lookup;
         // A repeated QoS 2 message is not routed again, and gets the verdict of the first.
         if !lookup.answers().is_empty() || self.inbound.is_repeated(publish) {
@@ -159,12 +172,12 @@ impl Connected {
             check_topic(topic, &self.settings).is_ok()
                 && (is_bridged || !topic_name::is_reserved(&publish.topic))
         };
-        if !lookup.add_cached(key, now.mono_ms) && is_valid() {
-            lookup.ask(key, now.mono_ms);
+        if !lookup.add_cached(key, now.mono_ms, out) && is_valid() {
+            lookup.ask(key, now.mono_ms, out);
         }
     }
 
-    fn look_up_filters(&mut self, subscribe: &Subscribe, now: Now) {
+    fn look_up_filters(&mut self, subscribe: &Subscribe, now: Now, out: &mut Vec<Effect>) {
         while !self.awaits_answer() {
             let Some(request) = subscribe
                 .filters
@@ -181,8 +194,8 @@ impl Connected {
             let key = Key::subscribe(&own.filter, request.options.qos);
             if is_refused {
                 lookup.skip();
-            } else if !lookup.add_cached(key, now.mono_ms) {
-                lookup.ask(key, now.mono_ms);
+            } else if !lookup.add_cached(key, now.mono_ms, out) {
+                lookup.ask(key, now.mono_ms, out);
             }
         }
     }

@@ -66,8 +66,6 @@ pub(crate) struct Authentication {
 pub(crate) struct WillCheck {
     pub(crate) principal: Arc<Principal>,
     pub(crate) data: Option<Bytes>,
-    /// `None` once the caller has taken it.
-    pub(crate) question: Option<Question>,
 }
 
 /// Whether the authentication continues after a packet.

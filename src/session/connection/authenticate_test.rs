@@ -57,7 +57,7 @@ fn go_on(data: &'static str) -> Verdict {
 }
 
 fn refuse(code: ReasonCode) -> Verdict {
-    Verdict::Refuse(Refusal { code, reason: "no" })
+    Verdict::Refuse(Refusal::credentials(code, "no"))
 }
 
 /// Connected by an exchange of one step, as user `u`.
@@ -83,10 +83,7 @@ fn limited(topic: &str, activity: Activity) -> Arc<Principal> {
         share,
         group,
     };
-    let role = Arc::new(Role {
-        id: "r".into(),
-        permissions: vec![permission],
-    });
+    let role = Arc::new(Role::new("r".into(), vec![permission]));
     Arc::new(Principal::with_roles(
         "u".into(),
         "client".into(),

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytestring::ByteString;
 
 use super::auth_input::AuthInput;
+use crate::authorization::Question;
 use crate::mqtt::packet::{PacketId, SubscriptionOptions};
 use crate::mqtt::{
     Delivery, Message, Packet, ProtocolVersion, ReasonCode, Source, SubscriptionFilter,
@@ -24,6 +25,12 @@ pub enum Effect {
     /// Authenticate the client; answer with `Machine::handle_authenticated`. At most one such
     /// request is pending.
     Authenticate(Box<AuthInput>),
+    /// Ask the authorization service; answer with `Machine::handle_answer`. Several questions can
+    /// be pending, and their answers can come in any order.
+    Ask {
+        ticket: Ticket,
+        question: Box<Question>,
+    },
     /// Register the connection with the client's shard; answer with `Machine::handle_registered`.
     Register(Box<Registration>),
     /// Route a message; answer with `Machine::handle_published` once it is as durable as its QoS

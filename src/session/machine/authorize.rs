@@ -2,11 +2,10 @@
 //!
 //! A packet without a cached answer waits in the backlog, and the client's later requests wait
 //! behind it. Acknowledgements and pings pass them, so the client keeps receiving messages.
-//! `Effect` is released as an exhaustive enum, so the caller polls for the questions.
 
 use super::backlog::Input;
 use super::{Machine, Now, State};
-use crate::authorization::{Question, ServiceAnswer};
+use crate::authorization::ServiceAnswer;
 use crate::interface::effect::{Effect, Ticket};
 use crate::limits::switches::Switch;
 use crate::mqtt::{Packet, PublishRefusal};
@@ -16,28 +15,9 @@ const READ_AHEAD_BYTES_MAX: usize = 1024 * 1024;
 /// Half of the cache, so that a prefetched answer stays there until its packet has its turn.
 const PREFETCHED_MAX: usize = 16;
 /// The tickets of all later questions are higher.
-const WILL_TICKET: Ticket = Ticket(0);
+pub(super) const WILL_TICKET: Ticket = Ticket(0);
 
 impl Machine {
-    /// A new question for the service. Any input can add some, and each needs `handle_answer`.
-    #[inline]
-    pub fn take_question(&mut self) -> Option<(Ticket, Question)> {
-        match &mut self.state {
-            State::Connected(connected) => {
-                let (id, question) = connected.access.existing()?.lookup.take_request()?;
-                Some((Ticket(id), question))
-            }
-            State::Authenticating(authentication) => Some((
-                WILL_TICKET,
-                authentication.will_check.as_mut()?.question.take()?,
-            )),
-            State::AwaitConnect { .. }
-            | State::AwaitRegistration(_)
-            | State::Closing(_)
-            | State::Closed => None,
-        }
-    }
-
     /// Takes the answers in any order. An unexpected one is ignored.
     pub fn handle_answer(
         &mut self,
@@ -108,13 +88,13 @@ impl Machine {
     }
 
     /// Asks about the next waiting messages together, because the connection is about to end.
-    pub fn prefetch_answers(&mut self, now: Now) {
+    pub fn prefetch_answers(&mut self, now: Now, out: &mut Vec<Effect>) {
         let State::Connected(connected) = &mut self.state else {
             return;
         };
         for input in self.backlog.iter().take(PREFETCHED_MAX) {
             if let Input::Packet(Packet::Publish(publish), _) = input {
-                connected.prefetch_answer(publish, now);
+                connected.prefetch_answer(publish, now, out);
             }
         }
     }

@@ -29,11 +29,8 @@ fn reply(rig: &mut Rig, ticket: Ticket, answer: ServiceAnswer) -> Vec<String> {
 /// Answers the only new question, which must be about `topic`.
 #[track_caller]
 fn answer(rig: &mut Rig, topic: &str, answer: ServiceAnswer) -> Vec<String> {
-    let (ticket, question) = rig.machine.take_question().expect("a question");
-    assert_eq!(
-        (&*question.topic, rig.machine.take_question()),
-        (topic, None)
-    );
+    let (ticket, question) = rig.questions.pop_front().expect("a question");
+    assert_eq!((&*question.topic, rig.questions.pop_front()), (topic, None));
     reply(rig, ticket, answer)
 }
 
@@ -59,7 +56,7 @@ fn waiting_messages_keep_their_order_with_and_without_the_cache() {
         }
         let mut routed = Vec::new();
         let mut requests = 0;
-        while let Some((ticket, _)) = rig.machine.take_question() {
+        while let Some((ticket, _)) = rig.questions.pop_front() {
             routed.extend(reply(&mut rig, ticket, Allow));
             requests += 1;
         }
@@ -201,10 +198,7 @@ fn each_filter_gets_its_own_answer_until_a_request_times_out() {
 #[test]
 fn own_permissions_decide_only_if_the_service_ignores_the_question() {
     let permissions = claim::permissions(&serde_json::json!([{"topic": "own"}])).unwrap();
-    let roles = [Arc::new(Role {
-        id: "r".into(),
-        permissions,
-    })];
+    let roles = [Arc::new(Role::new("r".into(), permissions))];
     let user = Principal::with_roles("u".into(), "c".into(), roles.into()).asking_service(0);
     let allows = |who: &Principal, topic: &str| {
         [Allow, Deny, Ignore, Unavailable]
@@ -297,7 +291,7 @@ fn clearing_the_cache_also_discards_the_answers_in_flight() {
     let mut rig = client(V5);
     assert!(asks(&mut rig, "cached"));
     rig.publish(publish("t", Q0, 0));
-    let (outdated, _) = rig.machine.take_question().unwrap();
+    let (outdated, _) = rig.questions.pop_front().unwrap();
     rig.run(|machine, now, out| machine.clear_answers(now, out));
     assert!(reply(&mut rig, outdated, Allow).is_empty());
     assert_eq!(answer(&mut rig, "t", Allow), ["publish t as 2"]);

@@ -117,10 +117,7 @@ fn the_prefix_follows_the_share_name_and_the_namespace() {
 #[test]
 fn limits_and_permissions_apply_to_the_topic_as_written() {
     let permissions = claim::permissions(&serde_json::json!([{"topic": "t"}])).unwrap();
-    let roles = [Arc::new(Role {
-        id: "r".into(),
-        permissions,
-    })];
+    let roles = [Arc::new(Role::new("r".into(), permissions))];
     let user = Principal::with_roles("u".into(), "c".into(), roles.into())
         .with_mount_point(MountPoint::new("a/"));
     for (full, expected) in [

@@ -222,6 +222,7 @@ impl Observer {
                 }
                 | Effect::Expired { .. } => {}
                 Effect::Dropped { .. } | Effect::NotSent(_) => panic!("no limit was set"),
+                Effect::Ask { .. } => panic!("no service decides"),
                 Effect::End(_) => {
                     self.ends += 1;
                     assert_eq!(self.ends, 1);

@@ -4,6 +4,7 @@ use std::num::NonZeroU32;
 use std::path::Path;
 use std::sync::Arc;
 
+use super::BrokerError;
 use super::mosquitto::Policies;
 use crate::actor::auth::authorizer::RemoteAuthorizer;
 use crate::actor::auth::built_in::{AccessReplica, BuiltInSettings};
@@ -26,7 +27,7 @@ use crate::telemetry::{EventLog, Metrics};
 /// The authentication service and its reloaders. All are `None` if authentication is off.
 #[derive(Default)]
 pub(super) struct Authentication {
-    pub(super) gate: Option<Arc<AuthService>>,
+    pub(super) service: Option<Arc<AuthService>>,
     pub(super) watch: Option<CredentialsReloader>,
     pub(super) keys: Option<JwtKeyReloader>,
     pub(super) remotes: Remotes,
@@ -140,30 +141,22 @@ impl Remotes {
 
 /// Loads the credentials and builds the service that authenticates clients.
 pub(super) fn build(
-    all: &Settings,
-    config: Option<&Config>,
+    config: &Config,
     data: &Path,
     metrics: &Arc<Metrics>,
     events: &EventLog,
     hash_threads: usize,
-) -> std::io::Result<Authentication> {
+) -> Result<Authentication, BrokerError> {
+    let all = &config.loaded.settings;
     let settings = &all.security.authentication;
-    let policies = Policies::load(config.and_then(Config::section));
-    let iterations = config
-        .and_then(Config::section)
-        .and_then(BuiltInSettings::iterations);
-    let has_remote = config
-        .and_then(Config::section)
-        .is_some_and(HttpAuthSettings::is_enabled)
+    let policies = Policies::load(config.section());
+    let iterations = config.section().and_then(BuiltInSettings::iterations);
+    let has_remote = config.section().is_some_and(HttpAuthSettings::is_enabled)
         || config
-            .and_then(Config::section)
+            .section()
             .is_some_and(PostgresAuthSettings::is_enabled);
     let remotes = |jwt: Option<&Jwt>, rbac: Option<&FileRbac>| {
-        let remotes = config.map_or_else(
-            || Ok(Remotes::default()),
-            |config| Remotes::new(config, jwt, rbac, !policies.is_empty()),
-        );
-        remotes.map_err(|StartError(text)| std::io::Error::other(super::ServiceFailure(text)))
+        Remotes::new(config, jwt, rbac, !policies.is_empty())
     };
     if settings.is_off() && policies.is_empty() && !has_remote && iterations.is_none() {
         return Ok(Authentication {
@@ -193,12 +186,8 @@ pub(super) fn build(
         .clone()
         .map(|jwt| JwtKeyReloader::start(jwt, rbac.clone()));
     if let Some(keys) = &keys {
-        keys.jwt().set_attribute_claims(
-            config
-                .map(Config::attribute_names)
-                .unwrap_or_default()
-                .to_vec(),
-        );
+        keys.jwt()
+            .set_attribute_claims(config.attribute_names().to_vec());
     }
     let built_in = iterations.zip(replica.as_ref());
     let jwt = keys.as_ref().map(JwtKeyReloader::jwt);
@@ -212,24 +201,28 @@ pub(super) fn build(
         has_others
             || remotes.authorizer.is_some()
             || rbac.as_ref().is_some_and(|rbac| rbac.covers_listener(name))
-            || config.is_some_and(|config| config.listener_options(name).mount_point.is_some())
+            || config.listener_options(name).mount_point.is_some()
     });
-    let gate = AuthService::with_threads(chain, Arc::clone(metrics), hash_threads)?
+    let service = AuthService::with_threads(chain, Arc::clone(metrics), hash_threads)
+        .map_err(BrokerError::Threads)?
         .with_events(events.clone())
         .with_rbac(rbac);
-    let gate = gate
+    let service = service
         .with_remotes(remotes.in_order())
         .with_access_replica(replica)
         .with_tokens(keys.is_some());
-    let gate = Arc::new(
-        gate.with_session_acls(acls)
+    let service = Arc::new(
+        service
+            .with_session_acls(acls)
             .with_policies(policies.all())
             .with_password_files(policies.has_password_files()),
     );
-    policies.watch(Arc::downgrade(&gate))?;
-    let watch = watch.map(|watch| watch.notifying(Arc::clone(&gate)));
+    policies
+        .watch(Arc::downgrade(&service))
+        .map_err(BrokerError::Threads)?;
+    let watch = watch.map(|watch| watch.notifying(Arc::clone(&service)));
     Ok(Authentication {
-        gate: Some(gate),
+        service: Some(service),
         watch,
         keys: keys.map(|keys| keys.with_key_url(remotes.jwks.is_some())),
         remotes,

@@ -10,7 +10,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
 
-use super::Broker;
+use super::{Broker, StartOptions};
 use crate::actor::control::cluster_events::NodeHooks;
 use crate::cluster::Hooks;
 use crate::config::settings::PersistenceMode;
@@ -47,11 +47,15 @@ fn on_a_node_with(shards: Option<u16>, test: impl AsyncFnOnce(&Broker, &Internal
         .shards = shards;
     let data = tempfile::tempdir().unwrap();
     actix_rt::System::new().block_on(async {
-        let broker = Broker::start_configured(config, None, data.path())
-            .await
-            .unwrap();
+        let options = StartOptions {
+            config: &config,
+            file: None,
+            data: data.path(),
+            console: None,
+        };
+        let broker = Broker::start(options).await.unwrap();
         broker.ready().await;
-        let client = broker.services().unwrap().client().clone();
+        let client = broker.services().client().clone();
         tokio::time::timeout(Duration::from_secs(60), test(&broker, &client))
             .await
             .expect("the test to end");
@@ -286,9 +290,13 @@ fn the_console_of_a_node_without_a_file_moves_to_a_free_port_if_its_own_is_taken
     let data = tempfile::tempdir().unwrap();
     let wanted = taken.local_addr().unwrap();
     actix_rt::System::new().block_on(async {
-        let broker = Broker::start_with_console(in_memory_on_a_free_port(), wanted, data.path())
-            .await
-            .unwrap();
+        let options = StartOptions {
+            config: &in_memory_on_a_free_port(),
+            file: None,
+            data: data.path(),
+            console: Some(wanted),
+        };
+        let broker = Broker::start(options).await.unwrap();
         broker.ready().await;
         let address = broker.api.as_ref().unwrap().endpoints()[0].address;
         let line = (
@@ -298,9 +306,7 @@ fn the_console_of_a_node_without_a_file_moves_to_a_free_port_if_its_own_is_taken
                 wanted.port()
             ),
         );
-        assert!(
-            address.ip().is_loopback() && broker.services().unwrap().endpoints().contains(&line)
-        );
+        assert!(address.ip().is_loopback() && broker.services().endpoints().contains(&line));
         let mut stream = TcpStream::connect(address).await.unwrap();
         let mut page = String::new();
         stream

@@ -1,6 +1,6 @@
 //! The restarts with which a member puts damaged data in quarantine and then gives it up, or a node
-//! without data adopts its peers' number of shards. The library only asks for them, and the program
-//! carries them out.
+//! without data adopts its peers' number of shards. `Broker` asks for them, and `main.rs` carries
+//! them out.
 
 use std::num::NonZeroU16;
 
@@ -12,19 +12,6 @@ use crate::storage::Storage;
 /// Passes the adopted number to the restarted program. An `in-memory` node has no file for it, and
 /// asking again would miss a peer that is not among this node's seeds.
 const ADOPTED_SHARDS: &str = "TROUPEMQ_ADOPTED_SHARDS";
-
-/// Marks a request for a restart inside `BrokerError::Runtime`. The released enum cannot gain a
-/// variant.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub(super) struct RestartNeeded(String);
-
-impl BrokerError {
-    /// Whether the start found damaged data, which the next start puts in quarantine.
-    pub fn needs_restart(&self) -> bool {
-        matches!(self, Self::Runtime(error) if error.get_ref().is_some_and(|inner| inner.is::<RestartNeeded>()))
-    }
-}
 
 impl Broker {
     /// Whether `failure` asks for a restart.
@@ -54,9 +41,7 @@ pub(super) fn adopted_shards() -> Option<u16> {
 pub(super) fn after_failed_start(error: ClusterError, storage: &Storage) -> BrokerError {
     quarantine_damage(storage);
     match storage.restart_reason() {
-        Some(reason) => {
-            BrokerError::Runtime(std::io::Error::other(RestartNeeded(reason.to_owned())))
-        }
+        Some(reason) => BrokerError::RestartNeeded(reason.to_owned()),
         None => error.into(),
     }
 }

@@ -5,8 +5,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
-#[allow(unused_imports, reason = "the simulator may be compiled out")]
-pub(crate) use troupemq_server::settings::{node, node_within};
+pub(crate) use troupemq_server::settings::node;
 
 use crate::actor::auth::state::flapping::{FlappingDetector, FlappingSettings};
 use crate::actor::mailbox::clock;
@@ -57,7 +56,7 @@ pub(super) fn event_log(
     )
 }
 
-pub(super) fn guard(security: &config::SecuritySettings) -> FlappingDetector {
+pub(super) fn flapping_detector(security: &config::SecuritySettings) -> FlappingDetector {
     let Some(clients) = security.unstable_clients else {
         return FlappingDetector::default();
     };

@@ -8,15 +8,14 @@ use std::sync::Arc;
 
 use actix_rt::{Arbiter, ArbiterHandle};
 use tokio::sync::oneshot;
-use tokio_util::sync::CancellationToken;
 
 use super::admin::NodeAdmin;
-use super::authentication::{self, Authentication, Remotes};
+use super::authentication::{self, Authentication};
 use super::disk::DiskMonitor;
 use super::health::NodeHealth;
 use super::sample::Sampler;
 use super::services::{self, Parts};
-use super::{Broker, BrokerError, ClusterRuntime, ServiceFailure, restart, settings};
+use super::{Broker, BrokerError, ClusterRuntime, StartOptions, restart, settings};
 use crate::actor::ServerContext;
 use crate::actor::auth::{credentials_reload, jwt_reload};
 use crate::actor::context::resources::Resources;
@@ -39,16 +38,14 @@ use crate::cluster::{Cluster, Hooks, ask_peers_for_shards};
 use crate::config::settings::{HttpListenerKind, PersistenceMode, SHARDS};
 use crate::config::{Config, Settings};
 use crate::internal_client::InternalClient;
+use crate::listener;
 use crate::listener::open_files::FileBudget;
 use crate::listener::tls::resumption::{NodeTickets, share_keys};
 use crate::replica::ShardId;
-use crate::service::{ServiceContext, StartError};
+use crate::service::ServiceContext;
 use crate::storage::{Mode, ShardCount, Storage, StorageError};
 use crate::telemetry::Metrics;
 use crate::telemetry::cpu_throttling::CpuThrottling;
-
-/// The released target of this module's log events.
-const LOG_TARGET: &str = "troupemq::broker";
 
 thread_local! {
     /// State shared by the actors of this arbiter.
@@ -59,31 +56,28 @@ fn local() -> Option<Rc<Local>> {
     LOCAL.with_borrow(Clone::clone)
 }
 
-/// The inputs of a node's start.
+/// The fields of [`StartOptions`], and those that follow from them.
 pub(super) struct Startup<'a> {
-    pub(super) settings: &'a Settings,
-    pub(super) resources: Resources,
-    pub(super) data: &'a Path,
-    /// All sections. Without them, the node runs only the admin service.
-    pub(super) config: Option<&'a Arc<Config>>,
-    /// Where `config` was read from.
-    pub(super) file: Option<&'a Path>,
-    /// See `Parts::console`.
-    pub(super) console: Option<SocketAddr>,
+    config: &'a Arc<Config>,
+    file: Option<&'a Path>,
+    data: &'a Path,
+    console: Option<SocketAddr>,
+    settings: &'a Settings,
+    resources: Resources,
 }
 
 impl<'a> Startup<'a> {
-    pub(super) fn configured(config: &'a Arc<Config>, data: &'a Path) -> Self {
-        let resources = config
-            .section()
-            .map_or_else(Resources::default, Resources::new);
+    pub(super) fn new(options: &StartOptions<'a>) -> Self {
+        let config = options.config;
         Self {
+            config,
+            file: options.file,
+            data: options.data,
+            console: options.console,
             settings: &config.loaded.settings,
-            resources,
-            data,
-            config: Some(config),
-            file: None,
-            console: None,
+            resources: config
+                .section()
+                .map_or_else(Resources::default, Resources::new),
         }
     }
 
@@ -108,6 +102,12 @@ impl<'a> Startup<'a> {
         let sampler = Arc::new(Sampler::new(Arc::clone(&node), Arc::clone(&storage)));
         let (left_sender, left) = tokio::sync::watch::channel(false);
         watch_loops(&node, &handles, &runtime);
+        let services = ServiceContext::new(
+            client.clone(),
+            Arc::clone(self.config),
+            self.file.map(Path::to_owned),
+            self.data.to_owned(),
+        );
         let mut broker = Broker {
             declared: actix_rt::spawn(declared::run(Arc::clone(&node))),
             overload: actix_rt::spawn(overload::run(Arc::clone(&node))),
@@ -129,8 +129,7 @@ impl<'a> Startup<'a> {
             http: Vec::new(),
             api: None,
             admin: None,
-            services: None,
-            admin_service: None,
+            services,
             orphans: None,
         };
 
@@ -147,8 +146,9 @@ impl<'a> Startup<'a> {
             files,
             console: self.console,
         };
-        self.start_services(&mut broker, &client, &authentication.remotes, &parts)
-            .await?;
+        authentication.remotes.start(&broker.services)?;
+        broker.api = services::start(&broker.services, &parts).await?;
+        broker.orphans = Some(actix_rt::spawn(client.finish_start()));
         self.start_cluster_events(client, &broker.runtime);
         self.open_listeners(&mut broker, &handles, &parts).await?;
         Ok(broker)
@@ -160,12 +160,12 @@ impl<'a> Startup<'a> {
         &self,
     ) -> Result<(Arc<ServerContext>, Arc<AddonRenderer>, Authentication), BrokerError> {
         let Self {
+            config,
             settings,
             resources,
             data,
             ..
         } = *self;
-        let sections = self.config.map(Arc::as_ref);
         let metrics = Arc::new(Metrics::new()?);
         let cores_used = &metrics.hivemq.cpu_cores_used;
         cores_used.set(
@@ -174,43 +174,33 @@ impl<'a> Startup<'a> {
                 .min(resources.threads().try_into().unwrap_or(i64::MAX)),
         );
         let events = settings::event_log(&settings.event_log, data, &metrics)
-            .map_err(BrokerError::Runtime)?;
+            .map_err(BrokerError::Threads)?;
         let addons = AddonSettings::new(&settings.addons, settings.mqtt.message_expiry_max_s);
         let renderer =
             Arc::new(AddonRenderer::new(addons, Arc::clone(&metrics)).with_events(events.clone()));
-        let mut authentication = authentication::build(
-            settings,
-            sections,
-            data,
-            &metrics,
-            &events,
-            resources.hash_threads(),
-        )
-        .map_err(BrokerError::Runtime)?;
+        let mut authentication =
+            authentication::build(config, data, &metrics, &events, resources.hash_threads())?;
         let node = ServerContext::new(
-            settings::node_within(settings, &resources),
+            settings::node(settings, &resources),
             metrics,
             renderer.clone(),
         )
         .with_resources(resources)
-        .with_auth_service(authentication.gate.take())
+        .with_auth_service(authentication.service.take())
         .with_authorizer(authentication.remotes.authorizer())
         .with_events(events)
         .with_presence(
-            sections
-                .and_then(Config::section)
+            config
+                .section()
                 .is_some_and(|it: &PresenceSettings| it.enabled),
         )
         .with_sparkplug(
-            sections
-                .and_then(Config::section)
+            config
+                .section()
                 .is_some_and(|it: &SparkplugSettings| it.enabled),
         )
-        .with_flapping_detector(settings::guard(&settings.security));
-        let node = match sections {
-            Some(config) => node.with_client_settings(config),
-            None => node,
-        };
+        .with_flapping_detector(settings::flapping_detector(&settings.security))
+        .with_client_settings(config);
         Ok((Arc::new(node), renderer, authentication))
     }
 
@@ -221,14 +211,9 @@ impl<'a> Startup<'a> {
         runtime: &ClusterRuntime,
     ) -> Result<Cluster, BrokerError> {
         let hooks: Arc<dyn Hooks> = Arc::new(NodeHooks(Arc::clone(node)));
-        let zone = self
-            .config
-            .and_then(|config| config.zone())
-            .map(str::to_owned);
+        let zone = self.config.zone().map(str::to_owned);
         let mut settings = settings::cluster(self.settings, storage.identity().shards);
-        if let Some(config) = self.config {
-            settings.must_agree = config.must_agree();
-        }
+        settings.must_agree = self.config.must_agree();
         let starting =
             Cluster::start_in_zone(settings, zone, Arc::clone(storage), Arc::clone(&hooks));
         let cluster = runtime
@@ -246,47 +231,11 @@ impl<'a> Startup<'a> {
         Ok(cluster)
     }
 
-    async fn start_services(
-        &self,
-        broker: &mut Broker,
-        client: &InternalClient,
-        remotes: &Remotes,
-        parts: &Parts,
-    ) -> Result<(), BrokerError> {
-        let failed =
-            |StartError(text)| BrokerError::Runtime(std::io::Error::other(ServiceFailure(text)));
-        if let Some(config) = self.config {
-            let file = self.file.map(Path::to_owned);
-            let context = ServiceContext::new(
-                client.clone(),
-                Arc::clone(config),
-                file,
-                self.data.to_owned(),
-            );
-            remotes.start(&context).map_err(failed)?;
-            broker.api = services::start(&context, parts).await.map_err(failed)?;
-            broker.services = Some(context);
-        } else {
-            let stopping = CancellationToken::new();
-            services::start_admin(
-                client,
-                (self.settings, None),
-                self.data,
-                parts,
-                stopping.clone(),
-            )
-            .map_err(failed)?;
-            broker.admin_service = Some(stopping.drop_guard());
-        }
-        broker.orphans = Some(actix_rt::spawn(client.finish_start()));
-        Ok(())
-    }
-
     /// The task ends with the runtime.
     fn start_cluster_events(&self, client: InternalClient, runtime: &ClusterRuntime) {
         let is_published = self
             .config
-            .and_then(|config| config.section())
+            .section()
             .is_some_and(|it: &ClusterEventsSettings| it.enabled);
         let expiry_s = self.settings.mqtt.message_expiry_max_s;
         drop(runtime.spawn(cluster_events::run(client, is_published, expiry_s)));
@@ -311,7 +260,7 @@ impl<'a> Startup<'a> {
             .settings
             .http
             .iter()
-            .filter(|http| self.config.is_none() || http.kind != HttpListenerKind::RestApi)
+            .filter(|http| http.kind != HttpListenerKind::RestApi)
         {
             let address = SocketAddr::new(http.bind_address, http.port);
             let (element, surface) = settings::surface(http);
@@ -333,21 +282,18 @@ impl<'a> Startup<'a> {
         let sharing = share_keys(Arc::clone(&broker.node), tickets.clone(), links);
         // The task ends with the runtime.
         drop(broker.runtime.spawn(sharing));
-        let timeout_ms = self.settings.restrictions.no_connect_idle_timeout_ms;
-        for listener in &self.settings.listeners {
-            let options = self
-                .config
-                .map(|config| config.listener_options(&listener.name))
-                .unwrap_or_default();
-            broker.listeners.push(crate::listener::start_with_tickets(
-                listener,
-                options,
-                arbiters,
-                local,
-                timeout_ms,
-                *files,
-                Some(&tickets),
-            )?);
+        let shared = listener::Shared {
+            arbiters,
+            local,
+            no_connect_idle_timeout_ms: self.settings.restrictions.no_connect_idle_timeout_ms,
+            files: *files,
+            tickets: &tickets,
+        };
+        for settings in &self.settings.listeners {
+            let options = self.config.listener_options(&settings.name);
+            broker
+                .listeners
+                .push(listener::start(settings, options, &shared)?);
         }
         health.set_listeners(broker.listeners.clone());
         broker.admin = open_admin(&broker.runtime, self.data.to_owned(), Arc::clone(admin)).await?;
@@ -418,7 +364,6 @@ async fn open_admin(
         Ok(handle) => Some(handle),
         Err(error) => {
             tracing::warn!(
-                target: LOG_TARGET,
                 %error,
                 "cannot open the admin socket in the data directory; `troupemq cluster` cannot reach this node"
             );
@@ -432,14 +377,13 @@ fn warn_of_oversized(resources: &Resources, storage: &Storage) {
     if let Some(warning) =
         crate::telemetry::memory_limit_bytes().and_then(|limit| resources.budget_warning(limit))
     {
-        tracing::warn!(target: LOG_TARGET, "{warning}");
+        tracing::warn!("{warning}");
     }
     let volume_bytes = storage.disk_space().map(|space| space.volume.total_bytes);
     if let Some((reserve_bytes, volume_bytes)) = resources.disk_reserve_bytes.zip(volume_bytes)
         && reserve_bytes > volume_bytes / 2
     {
         tracing::warn!(
-            target: LOG_TARGET,
             reserve_bytes,
             volume_bytes,
             "<resources><disk-reserve> is more than half of the data volume, so few messages can be stored; lower it"
@@ -467,7 +411,7 @@ async fn open_storage(settings: &Settings, data: &Path) -> Result<Storage, Stora
     let Some(shards) = adopted.filter(|shards| *shards != identity.shards) else {
         return Ok(storage);
     };
-    tracing::info!(target: LOG_TARGET, shards, "adopted the peers' number of shards");
+    tracing::info!(shards, "adopted the peers' number of shards");
     drop(storage);
     open_with_shards(settings, data, ShardCount::Exactly(shards)).map(Storage::following_peers)
 }
@@ -496,7 +440,7 @@ fn open_with_shards(
 }
 
 fn cluster_runtime(shards: u16, threads: usize) -> Result<ClusterRuntime, BrokerError> {
-    let runtime = raft_runtime(shards, threads).map_err(BrokerError::Runtime)?;
+    let runtime = raft_runtime(shards, threads).map_err(BrokerError::Threads)?;
     Ok(ClusterRuntime(Some(runtime)))
 }
 

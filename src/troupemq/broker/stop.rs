@@ -14,7 +14,6 @@ use crate::actor::mailbox::messages::HubItem;
 use crate::cluster::handle::{ANNOUNCE_SHUTDOWN, HAND_OVER};
 use crate::mqtt::ReasonCode;
 use crate::replica::ShardId;
-use crate::service::ServiceContext;
 
 /// Time reserved for the stages after disconnecting clients, up to a third of the shutdown timeout.
 const RESERVE: Duration = Duration::from_secs(4);
@@ -91,7 +90,7 @@ impl Broker {
         for listener in &self.listeners {
             listener.stop();
         }
-        self.services.iter().for_each(ServiceContext::begin_stop);
+        self.services.begin_stop();
         begins(1);
         // Before disconnecting clients, so that no leader change interrupts their last commands.
         self.in_cluster(HAND_OVER.min(reserve), |cluster| async move {
@@ -120,9 +119,9 @@ impl Broker {
             .await;
         }
         begins(3);
-        if let Some(services) = &self.services {
-            services.finish_stop(SERVICES_TIMEOUT.min(reserve)).await;
-        }
+        self.services
+            .finish_stop(SERVICES_TIMEOUT.min(reserve))
+            .await;
         self.wait(PENDING_TIMEOUT.min(reserve), || self.pending() == 0)
             .await;
         begins(4);

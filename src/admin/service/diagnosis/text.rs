@@ -6,7 +6,6 @@ use troupemq_core::signal::DropReason;
 use troupemq_core::signal::refused_delivery;
 use troupemq_core::signal::removal::RemovalReason;
 use troupemq_core::signal::shortage::Shortage;
-use troupemq_server::actor::auth::explain::cause_of;
 use troupemq_server::actor::findings::{Finding, Kind, RefusalCause};
 
 use super::condition::{Condition, EmqxPrefix};
@@ -251,10 +250,7 @@ fn describe_past(finding: &Finding) -> Option<(String, &'static str)> {
     let refused = format!("The broker refused {}", counted(count, "packet", "packets"));
     let (detail, remedy) = match finding.kind {
         Kind::RefusedConnect => {
-            let refusal = finding
-                .refusal
-                .or_else(|| cause_of(cause))
-                .unwrap_or(RefusalCause::Other);
+            let refusal = finding.refusal.unwrap_or(RefusalCause::Other);
             let user = with(match refusal {
                 RefusalCause::UnknownUser
                 | RefusalCause::DisabledUser

@@ -194,10 +194,7 @@ impl Queries {
         Ok((
             hash,
             Grant {
-                permissions: Some(Arc::new(Role {
-                    id: ByteString::new(),
-                    permissions,
-                })),
+                permissions: Some(Arc::new(Role::new(ByteString::new(), permissions))),
                 ..grant
             },
             bytes,

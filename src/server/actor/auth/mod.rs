@@ -59,7 +59,6 @@ use crate::auth::mosquitto::{MosquittoPolicy, SessionAcls};
 use crate::auth::principal::Refreshed;
 use crate::auth::scram::Mechanism;
 use crate::auth::{Answer, Chain, Exchange, FileRbac, Principal, Refusal, Request, Verdict};
-use crate::mqtt::ReasonCode;
 use crate::replica::access::AccessChanges;
 use crate::session::mount::split_key;
 use crate::telemetry::RateLimited;
@@ -418,7 +417,7 @@ impl AuthService {
         };
         self.built_in()
             .and_then(|users| users.revocation(principal))
-            .unwrap_or(otherwise)
+            .map_or(otherwise, |refusal| refusal.reason)
     }
 
     /// Refuses a revoked certificate, and a user that has changed while its password was checked.
@@ -434,10 +433,7 @@ impl AuthService {
             users.revocation(certified.as_ref().unwrap_or(principal)),
             certified,
         ) {
-            (Some(reason), _) => Verdict::Refuse(Refusal {
-                code: ReasonCode::NotAuthorized,
-                reason,
-            }),
+            (Some(refusal), _) => Verdict::Refuse(refusal),
             (None, Some(principal)) => Verdict::Accept {
                 principal,
                 data: data.clone(),
@@ -619,8 +615,7 @@ impl Login {
     /// Records that the authentication timed out. It failed only if it was the client's turn.
     pub fn timed_out(&self) {
         let refused = match self.exchange {
-            None => Refused::new(RefusalCause::LoginOverload, Refusal::BUSY.reason)
-                .counted_as(LoginFailure::Busy),
+            None => Refused::of(Refusal::BUSY).counted_as(LoginFailure::Busy),
             Some(_) => Refused::new(RefusalCause::LoginTimeout, "authentication took too long")
                 .counted_as(LoginFailure::Timeout),
         };

@@ -3,9 +3,8 @@
 
 use std::time::{Duration, Instant};
 
-use super::explain::cause_of;
 use super::log_refusal;
-use crate::actor::findings::{Findings, Incident, Kind, RefusalCause, cause_of_code};
+use crate::actor::findings::{Findings, Incident, Kind, RefusalCause};
 use crate::actor::mailbox::clock;
 use crate::auth::Refusal;
 use crate::telemetry::RateLimited;
@@ -52,10 +51,8 @@ impl<'a> Refused<'a> {
         }
     }
 
-    /// For the `Refusal` of an authenticator, which has no field for a cause.
     pub(crate) fn of(refusal: Refusal) -> Self {
-        let cause = cause_of(refusal.reason).unwrap_or(cause_of_code(refusal.code));
-        Self::new(cause, refusal.reason)
+        Self::new(refusal.cause, refusal.reason)
     }
 
     pub(crate) fn counted_as(self, failure: LoginFailure) -> Self {

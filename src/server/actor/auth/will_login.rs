@@ -250,7 +250,9 @@ impl AuthService {
                 };
                 let current = rbac.principal(&user.into(), &request).ok_or(USER_REMOVED)?;
                 if let Some(users) = self.built_in() {
-                    users.revocation(&current).map_or(Ok(()), Err)?;
+                    users
+                        .revocation(&current)
+                        .map_or(Ok(()), |it| Err(it.reason))?;
                     if password.is_some()
                         && *password != users.user(user).as_deref().map(password_digest)
                     {

@@ -79,13 +79,17 @@ impl Client {
         // Other effects may submit commands, which must not overtake the client's messages.
         if !matches!(
             effect,
-            Effect::Send(_) | Effect::Acknowledge { .. } | Effect::Publish { .. }
+            Effect::Send(_)
+                | Effect::Ask { .. }
+                | Effect::Acknowledge { .. }
+                | Effect::Publish { .. }
         ) {
             self.submit_run();
         }
         match effect {
             Effect::Send(packet) => self.write(&packet),
             Effect::Authenticate(input) => self.authenticate(*input),
+            Effect::Ask { ticket, question } => self.ask(ticket, *question),
             Effect::Register(registration) => self.register_when_started(*registration),
             Effect::Publish {
                 ticket,

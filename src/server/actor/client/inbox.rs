@@ -5,8 +5,8 @@ use std::cell::RefCell;
 use actix::Context;
 
 use crate::actor::mailbox::messages::ClientItem;
-use crate::actor::mailbox::patterns;
 use crate::actor::queue::QueueItem;
+use crate::mqtt::Source;
 
 use super::Client;
 
@@ -44,7 +44,7 @@ impl Client {
     fn handle_item(&mut self, item: ClientItem, ctx: &mut Context<Self>) {
         match item {
             ClientItem::Leave => self.leave(ctx),
-            ClientItem::Deliver(delivery) if patterns::source_of(&delivery.source).is_some() => {
+            ClientItem::Deliver(delivery) if matches!(delivery.source, Source::Pattern(_)) => {
                 self.deliver_from_pattern(*delivery)
             }
             ClientItem::Deliver(delivery) => self.deliver(*delivery),

@@ -1,6 +1,4 @@
 //! The part of `ServerContext` that decides whether the node takes more input.
-//!
-//! The budgets that are public fields of `ServerContext` stay there, because they are released.
 
 use std::sync::Arc;
 
@@ -75,7 +73,7 @@ impl ServerContext {
     }
 
     /// Sets the memory budget and the other byte limits. The node's settings should come from
-    /// [`crate::settings::node_within`] with the same value.
+    /// [`crate::settings::node`] with the same value.
     #[must_use]
     pub fn with_resources(mut self, resources: Resources) -> Self {
         self.signals.limit_bytes(resources.signals_bytes());

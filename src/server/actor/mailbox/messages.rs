@@ -78,7 +78,7 @@ pub type ClientMailbox = Mailbox<ClientItem>;
 
 /// Posts items to a hub, and tracks the pressure on its inbox.
 pub struct HubMailbox {
-    pub(crate) mailbox: Mailbox<HubInput>,
+    pub(crate) mailbox: Mailbox<HubItem>,
     pub(crate) pressure: Arc<InboxPressure>,
     pub(crate) bytes: Arc<ByteBudget>,
     pub(crate) packer: TargetPacker,
@@ -89,14 +89,12 @@ pub struct HubMailbox {
 impl HubMailbox {
     pub fn post(&self, item: HubItem) {
         self.bytes.add(item.message_bytes());
-        self.pressure.post(&self.mailbox, HubInput::Item(item));
+        self.pressure.post(&self.mailbox, item);
     }
 
-    /// Like posting `HubItem::Publish`.
+    /// Posts a `HubItem::Packed`.
     pub(crate) fn post_packed(&self, message: Arc<Message>, targets: PackedTargets) {
-        let input = HubInput::Packed { message, targets };
-        self.bytes.add(input.message_bytes());
-        self.pressure.post(&self.mailbox, input);
+        self.post(HubItem::Packed { message, targets });
     }
 
     /// Posts entries of a shared subscription for one connection, which gets them in one turn.
@@ -111,9 +109,7 @@ impl HubMailbox {
         });
         self.pressure.post_all(
             &self.mailbox,
-            items
-                .inspect(|item| self.bytes.add(item.message_bytes()))
-                .map(HubInput::Item),
+            items.inspect(|item| self.bytes.add(item.message_bytes())),
         );
     }
 
@@ -135,27 +131,6 @@ pub struct LocalTarget {
 /// A message's receivers on one arbiter. Most messages have one.
 pub type LocalTargets = SmallVec<LocalTarget, 1>;
 
-/// An entry of a hub's inbox. `HubItem` is released, and cannot get further variants.
-#[derive(Debug)]
-pub enum HubInput {
-    Item(HubItem),
-    /// Stands for a `HubItem::Publish`.
-    Packed {
-        message: Arc<Message>,
-        targets: PackedTargets,
-    },
-}
-
-impl HubInput {
-    /// See `HubItem::message_bytes`.
-    pub(crate) fn message_bytes(&self) -> usize {
-        match self {
-            Self::Item(item) => item.message_bytes(),
-            Self::Packed { message, targets } => message.memory_bytes() + targets.size_bytes(),
-        }
-    }
-}
-
 /// A message to a hub.
 #[derive(Debug)]
 pub enum HubItem {
@@ -163,6 +138,11 @@ pub enum HubItem {
     Publish {
         message: Arc<Message>,
         targets: LocalTargets,
+    },
+    /// Like `Publish`, with the targets of a large fan-out in less memory.
+    Packed {
+        message: Arc<Message>,
+        targets: PackedTargets,
     },
     /// `seen` is dropped once the connection's queue has handled all earlier items and recorded how
     /// full it is.
@@ -221,6 +201,7 @@ impl HubItem {
                 let each = size_of::<LocalTarget>() + size_of::<Delivery>();
                 message.memory_bytes() + targets.len().saturating_sub(1) * each
             }
+            Self::Packed { message, targets } => message.memory_bytes() + targets.size_bytes(),
             Self::Enqueue { delivery, .. } | Self::Dispatch { delivery, .. } => {
                 delivery.message.memory_bytes()
             }

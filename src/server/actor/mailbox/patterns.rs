@@ -12,7 +12,7 @@ use bytestring::ByteString;
 use parking_lot::RwLock;
 
 use crate::mqtt::packet::PacketId;
-use crate::mqtt::{Delivery, GroupId, Message, QoS, ReasonCode, Source, SubscriptionIds};
+use crate::mqtt::{Delivery, Message, PatternSource, QoS, ReasonCode, Source, SubscriptionIds};
 use crate::replica::ConnectionRef;
 use crate::session::SessionSettings;
 use crate::session::kubemq::{Grammar, GrammarRefusal, Pattern, Subscribed};
@@ -148,50 +148,6 @@ pub enum Note<'a> {
     },
 }
 
-/// Identifies a delivery that no queue of the server holds.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct PatternSource {
-    /// The subscription's filter as written. It is empty for a reply or a further copy of an event.
-    pub filter: ByteString,
-    /// Chosen by the patterns.
-    pub token: u64,
-}
-
-impl PatternSource {
-    /// The source of a delivery whose end nobody waits for.
-    pub(crate) fn untracked() -> Self {
-        Self {
-            filter: ByteString::new(),
-            token: 0,
-        }
-    }
-}
-
-/// `Source` is released and cannot gain a variant. No shared subscription has an empty share name,
-/// so that marks a `PatternSource`.
-impl From<PatternSource> for Source {
-    fn from(source: PatternSource) -> Self {
-        Self::Share {
-            group: GroupId {
-                share: ByteString::new(),
-                filter: source.filter,
-            },
-            seq: source.token,
-        }
-    }
-}
-
-/// The `PatternSource` in a source, if it holds one.
-pub(crate) fn source_of(source: &Source) -> Option<PatternSource> {
-    match source {
-        Source::Share { group, seq } if group.share.is_empty() => Some(PatternSource {
-            filter: group.filter.clone(),
-            token: *seq,
-        }),
-        _ => None,
-    }
-}
-
 /// Sends messages to a connection from any thread.
 #[derive(Debug, Clone)]
 pub struct Outlet(ClientMailbox);
@@ -202,13 +158,12 @@ impl Outlet {
     }
 
     /// Delivers a message of a store or queue subscription, at the granted QoS. The caller limits
-    /// the deliveries that have not finished.
-    pub fn deliver(&self, source: PatternSource, message: Message) {
-        self.deliver_with_dup(source, message, false);
+    /// the deliveries that have not finished. `dup` is set if an earlier connection may have sent it.
+    pub fn deliver(&self, source: PatternSource, message: Message, dup: bool) {
+        self.post(Source::Pattern(source), message, dup);
     }
 
-    /// Like `deliver`, for a message that an earlier connection may have sent.
-    pub fn deliver_with_dup(&self, source: PatternSource, message: Message, dup: bool) {
+    fn post(&self, source: Source, message: Message, dup: bool) {
         let message = Arc::new(message);
         let subscription_ids = SubscriptionIds::new();
         let delivery = Delivery {
@@ -217,14 +172,14 @@ impl Outlet {
             retain: false,
             subscription_ids,
             dup,
-            source: source.into(),
+            source,
         };
         self.0.post(ClientItem::Deliver(Box::new(delivery)));
     }
 
     /// Delivers a message to the client's matching reply subscriptions.
     pub fn reply(&self, message: Message) {
-        self.deliver(PatternSource::untracked(), message);
+        self.post(Source::untracked(), message, false);
     }
 
     /// Ends the connection.

@@ -20,7 +20,7 @@ use crate::actor::mailbox::clock;
 use crate::actor::mailbox::critical::Critical;
 use crate::actor::mailbox::inbox::{Inbox, InboxHandler, Mailbox, watch_inbox};
 use crate::actor::mailbox::messages::{
-    ClientItem, ClientMailbox, Grant, HubInput, HubItem, HubMailbox, LocalTargets,
+    ClientItem, ClientMailbox, Grant, HubItem, HubMailbox, LocalTargets,
 };
 use crate::actor::mailbox::packed_targets::TargetPacker;
 use crate::actor::publish::{self, forward};
@@ -408,8 +408,8 @@ const PEER_PROBES_MAX: usize = 20_000;
 pub struct Hub {
     _critical: Critical,
     local: Rc<Local>,
-    inbox: Arc<Inbox<HubInput>>,
-    batch: Vec<HubInput>,
+    inbox: Arc<Inbox<HubItem>>,
+    batch: Vec<HubItem>,
     /// The rest of a batch waits for a later turn, and the inbox waits behind it.
     has_rest: bool,
     /// The retained barriers that had finished when the hub last handled all its items.
@@ -447,30 +447,24 @@ impl Hub {
     }
 
     /// Handles as many of the inputs as one turn allows.
-    fn handle_some(&self, inputs: &mut impl Iterator<Item = HubInput>) {
+    fn handle_some(&self, inputs: &mut impl Iterator<Item = HubItem>) {
         let bytes = &self.local.node.memory().hub_inboxes;
         let mut inputs = inputs
             .inspect(|input| bytes.remove(input.message_bytes()))
             .peekable();
         let mut deliveries = 0;
-        while let Some(input) = inputs.next() {
-            match input {
-                HubInput::Item(item) => self.handle_item(item, &mut inputs),
-                HubInput::Packed { message, targets } => {
-                    let targets = targets.unpack();
-                    deliveries += targets.len();
-                    self.publish(&message, targets);
-                    // Nothing has been peeked here, so no input is lost.
-                    if deliveries >= TURN_DELIVERIES_MAX {
-                        return;
-                    }
-                }
+        while let Some(item) = inputs.next() {
+            let is_packed = matches!(item, HubItem::Packed { .. });
+            self.handle_item(item, &mut inputs, &mut deliveries);
+            // Nothing has been peeked after a `Packed`, so no input is lost.
+            if is_packed && deliveries >= TURN_DELIVERIES_MAX {
+                return;
             }
         }
     }
 
     /// Handles the rest of a batch in later turns, and then the inbox.
-    fn continue_later(&mut self, mut rest: std::vec::IntoIter<HubInput>, ctx: &mut Context<Self>) {
+    fn continue_later(&mut self, mut rest: std::vec::IntoIter<HubItem>, ctx: &mut Context<Self>) {
         self.has_rest = true;
         let pause = tokio::task::yield_now().into_actor(self);
         ctx.spawn(pause.map(move |(), hub, ctx| {
@@ -484,10 +478,21 @@ impl Hub {
         }));
     }
 
-    /// Handles an item, and removes from `rest` those that are handled with it.
-    fn handle_item(&self, item: HubItem, rest: &mut Peekable<impl Iterator<Item = HubInput>>) {
+    /// Handles an item, and removes from `rest` those that are handled with it. The targets of a
+    /// `Packed` are added to `deliveries`.
+    fn handle_item(
+        &self,
+        item: HubItem,
+        rest: &mut Peekable<impl Iterator<Item = HubItem>>,
+        deliveries: &mut usize,
+    ) {
         match item {
             HubItem::Publish { message, targets } => self.publish(&message, targets),
+            HubItem::Packed { message, targets } => {
+                let targets = targets.unpack();
+                *deliveries += targets.len();
+                self.publish(&message, targets);
+            }
             HubItem::Barrier { connection, seen } => self
                 .local
                 .post_existing(connection, QueueItem::Barrier(seen)),
@@ -505,9 +510,9 @@ impl Hub {
                 let Some(mailbox) = self.local.mailbox(connection) else {
                     return;
                 };
-                let same = |input: &HubInput| matches!(input, HubInput::Item(HubItem::Dispatch { connection: next, .. }) if *next == connection);
+                let same = |input: &HubItem| matches!(input, HubItem::Dispatch { connection: next, .. } if *next == connection);
                 let following = iter::from_fn(|| match rest.next_if(same)? {
-                    HubInput::Item(HubItem::Dispatch { delivery, .. }) => Some(delivery),
+                    HubItem::Dispatch { delivery, .. } => Some(delivery),
                     _ => None,
                 });
                 mailbox.post_all(
@@ -706,9 +711,9 @@ impl Hub {
 const QUEUE_TICKS: u64 = 5;
 
 impl InboxHandler for Hub {
-    type Item = HubInput;
+    type Item = HubItem;
 
-    fn inbox(&self) -> &Arc<Inbox<HubInput>> {
+    fn inbox(&self) -> &Arc<Inbox<HubItem>> {
         &self.inbox
     }
 

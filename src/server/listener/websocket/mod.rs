@@ -36,22 +36,12 @@ pub struct Endpoint {
     pub subprotocols: Vec<String>,
 }
 
-/// Performs the upgrade and returns the stream. No byte after the request has been read.
+/// Performs the upgrade and returns the stream. No byte after the request has been read. If the peer
+/// is a trusted proxy, also returns the client's address from `X-Forwarded-For`.
 ///
 /// # Errors
 /// A socket error, or `InvalidData` if the request was refused.
-pub async fn upgrade<S: AsyncRead + AsyncWrite + Unpin>(
-    stream: S,
-    endpoint: &Endpoint,
-) -> io::Result<S> {
-    upgrade_with(stream, endpoint, &ListenerOptions::default(), false)
-        .await
-        .map(|(stream, _)| stream)
-}
-
-/// Like [`upgrade`], with the listener's allowed origins. If the peer is a trusted proxy, also
-/// returns the client's address from `X-Forwarded-For`.
-pub(super) async fn upgrade_with<S: AsyncRead + AsyncWrite + Unpin>(
+pub(super) async fn upgrade<S: AsyncRead + AsyncWrite + Unpin>(
     mut stream: S,
     endpoint: &Endpoint,
     options: &ListenerOptions,

@@ -150,7 +150,11 @@ fn a_connected_client_follows_its_user_its_roles_and_its_certificate() {
     assert!(!narrowed.may_publish("d/car/x", QoS::AtLeastOnce, false));
     let revoked = |reason: &str| {
         assert_eq!(
-            node.directory.built_in().unwrap().revocation(&narrowed),
+            node.directory
+                .built_in()
+                .unwrap()
+                .revocation(&narrowed)
+                .map(|it| it.reason),
             Some(reason)
         );
         assert_eq!(node.directory.refresh(&narrowed), Refreshed::UserRemoved);

@@ -18,12 +18,17 @@ use parking_lot::RwLock;
 pub use authenticator::BuiltInAuthenticator;
 pub use records::{UserRecord, decode_permissions, encode_permissions, is_client_id_pattern};
 
-use super::Principal;
 use super::certificate::revocation_keys;
+use super::{Principal, Refusal};
 use crate::config::rbac::Role;
+use crate::mqtt::ReasonCode;
+use crate::signal::refusal::RefusalCause;
 
-/// The reason for refusing or disconnecting a client with a revoked certificate.
-pub const CERTIFICATE_REVOKED: &str = "the client certificate is revoked";
+const CERTIFICATE_REVOKED: Refusal = Refusal {
+    cause: RefusalCause::RevokedCertificate,
+    code: ReasonCode::NotAuthorized,
+    reason: "the client certificate is revoked",
+};
 
 /// Its text is a [`UserRecord`].
 pub const USER: &str = "user/";
@@ -85,10 +90,7 @@ impl BuiltInUsers {
         {
             return Some(Arc::clone(role));
         }
-        let role = Arc::new(Role {
-            id: id.into(),
-            permissions: decode_permissions(&text),
-        });
+        let role = Arc::new(Role::new(id.into(), decode_permissions(&text)));
         let mut roles = self.roles.write();
         if roles.len() >= DECODED_ROLES_MAX {
             roles.clear();
@@ -111,13 +113,19 @@ impl BuiltInUsers {
 
     /// Why the certificate, the password, the attributes or the client id that a client logged in
     /// with are not valid now.
-    pub fn revocation(&self, principal: &Principal) -> Option<&'static str> {
+    pub fn revocation(&self, principal: &Principal) -> Option<Refusal> {
         if principal
             .certificate()
             .is_some_and(|digests| self.is_certificate_revoked(digests))
         {
             return Some(CERTIFICATE_REVOKED);
         }
+        let reason = self.user_change(principal)?;
+        Some(Refusal::credentials(ReasonCode::NotAuthorized, reason))
+    }
+
+    /// The change of the client's user that makes its login invalid, if there is one.
+    fn user_change(&self, principal: &Principal) -> Option<&'static str> {
         let name = principal.user_name().filter(|_| principal.follows_user())?;
         let current = self.user(name);
         if let Some(user) = current.as_deref().map(UserRecord::decode) {

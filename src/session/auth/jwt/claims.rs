@@ -15,10 +15,7 @@ use crate::mqtt::codec::has_discouraged;
 
 /// These reasons can be specific, because the client holds a validly signed token.
 const fn refusal(reason: &'static str) -> Refusal {
-    Refusal {
-        code: ReasonCode::NotAuthorized,
-        reason,
-    }
+    Refusal::credentials(ReasonCode::NotAuthorized, reason)
 }
 
 pub(super) const EXPIRED: Refusal = refusal("Authentication failed because the token has expired");

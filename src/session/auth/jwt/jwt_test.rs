@@ -630,10 +630,7 @@ fn files() -> FileRbac {
         let permissions = claim::permissions(&json!([permission])).unwrap();
         (
             ByteString::from(id),
-            Arc::new(Role {
-                id: id.into(),
-                permissions,
-            }),
+            Arc::new(Role::new(id.into(), permissions)),
         )
     };
     let reader = role(
@@ -704,12 +701,8 @@ fn permissions_come_from_the_token_or_from_its_roles() {
     use WithoutPermissions as W;
     let permissions = json!([{"topic": "dev/${{clientid}}/#"}, {"topic": "write/${{username}}", "activity": "PUBLISH"}]);
     let ok = |text: &str| Ok(text.to_owned());
-    let refuse = |reason: &'static str| {
-        Err(Refusal {
-            code: ReasonCode::NotAuthorized,
-            reason,
-        })
-    };
+    let refuse =
+        |reason: &'static str| Err(Refusal::credentials(ReasonCode::NotAuthorized, reason));
     let table = [
         (W::Nothing, None, json!({}), ok("nnnnn nnn")),
         (W::All, None, json!({}), ok("yyyyy yyy")),

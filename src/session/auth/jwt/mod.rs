@@ -1,9 +1,6 @@
 //! Authentication with JSON Web Tokens (RFC 7519). A signed token gives a client its identity, its
 //! permissions and their expiry.
 //!
-//! AWS-LC verifies signatures, and this module parses the token. The `jsonwebtoken` crate reads the
-//! clock itself, which this crate must not do.
-//!
 //! The configured keys determine the allowed algorithms, never the token alone. `none` is rejected,
 //! and a public key is never used as an HMAC secret.
 
@@ -27,32 +24,32 @@ use token::Token;
 /// Roles that one token may name.
 const ROLES_MAX: usize = 100;
 
-const MISSING: Refusal = Refusal {
-    code: ReasonCode::BadUserNameOrPassword,
-    reason: "Authentication failed because the token is missing",
-};
-const MALFORMED: Refusal = Refusal {
-    code: ReasonCode::BadUserNameOrPassword,
-    reason: "Authentication failed because the token is malformed",
-};
-const ROLES: Refusal = Refusal {
-    code: ReasonCode::NotAuthorized,
-    reason: "the roles in the token are no list of names; <roles-claim> selects their claim",
-};
+const MISSING: Refusal = Refusal::credentials(
+    ReasonCode::BadUserNameOrPassword,
+    "Authentication failed because the token is missing",
+);
+const MALFORMED: Refusal = Refusal::credentials(
+    ReasonCode::BadUserNameOrPassword,
+    "Authentication failed because the token is malformed",
+);
+const ROLES: Refusal = Refusal::credentials(
+    ReasonCode::NotAuthorized,
+    "the roles in the token are no list of names; <roles-claim> selects their claim",
+);
 /// Issuers use the same claim name for other things, such as a list of scopes.
-const PERMISSIONS: Refusal = Refusal {
-    code: ReasonCode::NotAuthorized,
-    reason: "the permissions in the token are not an array of up to 100 objects with known fields; \
+const PERMISSIONS: Refusal = Refusal::credentials(
+    ReasonCode::NotAuthorized,
+    "the permissions in the token are not an array of up to 100 objects with known fields; \
              <permissions-claim> selects their claim",
-};
-const TOO_LONG: Refusal = Refusal {
-    code: ReasonCode::BadUserNameOrPassword,
-    reason: "Authentication failed because the token is longer than 16 KiB",
-};
-const EMQX_ACL: Refusal = Refusal {
-    code: ReasonCode::NotAuthorized,
-    reason: "the claim acl in the token is not supported; rewrite it as permissions",
-};
+);
+const TOO_LONG: Refusal = Refusal::credentials(
+    ReasonCode::BadUserNameOrPassword,
+    "Authentication failed because the token is longer than 16 KiB",
+);
+const EMQX_ACL: Refusal = Refusal::credentials(
+    ReasonCode::NotAuthorized,
+    "the claim acl in the token is not supported; rewrite it as permissions",
+);
 
 /// The authenticator; clones share its keys.
 #[derive(Clone)]
@@ -281,15 +278,14 @@ impl Jwt {
         if let Some(permissions) = permissions {
             let permissions = claim::permissions(permissions).map_err(|error| match error {
                 ClaimError::Shape | ClaimError::TooMany | ClaimError::Field => PERMISSIONS,
-                ClaimError::Topic | ClaimError::Word => Refusal {
-                    code: ReasonCode::NotAuthorized,
-                    reason: error.reason(),
-                },
+                ClaimError::Topic | ClaimError::Word => {
+                    Refusal::credentials(ReasonCode::NotAuthorized, error.reason())
+                }
             })?;
-            roles.push(Arc::new(Role {
-                id: bytestring::ByteString::new(),
+            roles.push(Arc::new(Role::new(
+                bytestring::ByteString::new(),
                 permissions,
-            }));
+            )));
         }
         if let Some((rbac, names)) = named {
             // Ignore unknown roles, because issuers put other systems' roles in the same claim.

@@ -1,10 +1,8 @@
-//! The indexes of roles, so that a check visits only the permissions that can apply.
+//! Finds the rules of a client's roles that can apply to a topic, so that a check visits no others.
 //!
-//! All clients of a role share its index. `Role` is a released struct that cannot get a field, so
-//! the index is found by the role's address.
-//!
-//! A long list of roles has one merged index, which all clients with that list share. Each user can
-//! have another list, so the merged indexes have a common limit. Beyond it, each role is searched.
+//! Each role has its own index. A long list of roles also has one merged index, which all clients
+//! with that list share. Each user can have another list, so the merged indexes have a common limit.
+//! Beyond it, each role is searched.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -14,145 +12,150 @@ use parking_lot::Mutex;
 use troupemq_core::routing::FilterIndex;
 
 use super::Rule;
-use crate::config::rbac::{Role, Substitutes};
+use crate::config::rbac::Role;
 
-/// Stands for a client's names. No valid filter contains it.
-const PLACEHOLDER: &str = "\0";
 /// The most rules in all merged indexes: two of the longest lists that a built-in user can have.
 const MERGED_RULES_MAX: usize = 128 * 1024;
 
-static SHARED: Mutex<Shared> = Mutex::new(Shared {
-    by_address: BTreeMap::new(),
+static MERGED: Mutex<MergedIndexes> = Mutex::new(MergedIndexes {
+    by_roles: BTreeMap::new(),
     rules_until_pruning: 0,
-    merged_rules: 0,
+    rules: 0,
 });
 
-/// The indexes of one client's roles, from their first use.
-#[derive(Clone, Default)]
-pub(super) struct RoleIndexes(OnceLock<Box<[Arc<RoleIndex>]>>);
+/// How a list of roles is searched.
+#[derive(Clone)]
+pub(super) enum Search {
+    /// The roles have so few rules that a scan is faster than an index.
+    Scan,
+    EachRole,
+    Merged(Arc<MergedIndex>),
+}
 
-impl RoleIndexes {
-    /// One index for all roles or for each, or none if they have few permissions. Always pass the
-    /// same roles.
-    pub(super) fn of(&self, roles: &[Arc<Role>]) -> &[Arc<RoleIndex>] {
-        self.0.get_or_init(|| {
-            let rules: usize = roles.iter().map(|role| role.permissions.len()).sum();
-            if rules <= FilterIndex::SCANNED_MAX {
-                return Box::default();
+impl Search {
+    fn choose(roles: &[Arc<Role>]) -> Self {
+        let rules: usize = roles.iter().map(|role| role.permissions.len()).sum();
+        if rules <= FilterIndex::SCANNED_MAX {
+            return Self::Scan;
+        }
+        // A role without an id belongs to one token, so no other login could share the index.
+        if roles.len() > FilterIndex::SCANNED_MAX
+            && roles.iter().all(|role| !role.id.is_empty())
+            && let Some(index) = merged_index(roles)
+        {
+            return Self::Merged(index);
+        }
+        Self::EachRole
+    }
+
+    /// The first rule that `applies`. `asked` and `names` are as for `FilterIndex::candidates`.
+    pub(super) fn find<'a>(
+        &self,
+        roles: &'a [Arc<Role>],
+        asked: &str,
+        names: [&str; 2],
+        applies: impl Fn(&Rule<'a>) -> bool,
+    ) -> Option<Rule<'a>> {
+        let rule = |role: &'a Role, at: usize| Some((role, role.permissions.get(at)?));
+        match self {
+            Self::Scan => roles
+                .iter()
+                .flat_map(|role| role.permissions.iter().map(move |it| (&**role, it)))
+                .find(applies),
+            Self::EachRole => roles.iter().find_map(|role| {
+                let candidates = role.index().candidates(asked, names).into_iter();
+                candidates.filter_map(|at| rule(role, at)).find(&applies)
+            }),
+            Self::Merged(index) => {
+                let candidates = index.filters.candidates(asked, names).into_iter();
+                let merged_rule = |at: usize| {
+                    let number = index.starts.partition_point(|start| *start <= at) - 1;
+                    rule(roles.get(number)?, at - index.starts.get(number)?)
+                };
+                candidates.filter_map(merged_rule).find(applies)
             }
-            // A role without an id belongs to one token, so no other login could share the index.
-            if roles.len() > FilterIndex::SCANNED_MAX
-                && roles.iter().all(|role| !role.id.is_empty())
-                && let Some(merged) = index_of(roles)
-            {
-                return [merged].into();
-            }
-            roles
-                .chunks(1)
-                .map(index_of)
-                .collect::<Option<_>>()
-                .unwrap_or_default()
-        })
+        }
     }
 }
 
-/// The indexes follow from the roles, so they take no part in a comparison.
-impl PartialEq for RoleIndexes {
+/// The search of one client's roles, which is chosen at its first use.
+#[derive(Clone, Default)]
+pub(super) struct LazySearch(OnceLock<Search>);
+
+impl LazySearch {
+    /// Always pass the same roles.
+    pub(super) fn of(&self, roles: &[Arc<Role>]) -> &Search {
+        self.0.get_or_init(|| Search::choose(roles))
+    }
+}
+
+/// The search follows from the roles, so it takes no part in a comparison.
+impl PartialEq for LazySearch {
     fn eq(&self, _: &Self) -> bool {
         true
     }
 }
 
-impl Eq for RoleIndexes {}
+impl Eq for LazySearch {}
 
-impl fmt::Debug for RoleIndexes {
+impl fmt::Debug for LazySearch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("RoleIndexes").finish_non_exhaustive()
+        f.debug_struct("LazySearch").finish_non_exhaustive()
     }
 }
 
-/// The index of one role, or of a list of roles.
-pub(super) struct RoleIndex {
+/// The index of all rules of a list of roles.
+pub(super) struct MergedIndex {
     filters: FilterIndex,
-    /// Each role, and the position of its first rule. The `Weak` keeps its address from being reused.
-    roles: Vec<(Weak<Role>, usize)>,
+    /// The position of each role's first rule.
+    starts: Vec<usize>,
+    /// They keep the addresses in the key of this index from being reused.
+    roles: Vec<Weak<Role>>,
     /// The number of rules and roles.
     size: usize,
 }
 
-impl RoleIndex {
+impl MergedIndex {
     fn new(roles: &[Arc<Role>]) -> Self {
-        let names = Substitutes {
-            client_id: PLACEHOLDER,
-            user_name: Some(PLACEHOLDER),
-        };
-        let filters = roles
-            .iter()
-            .flat_map(|role| &role.permissions)
-            .map(|it| it.topic.text(names).unwrap_or_default());
         let mut end = 0;
-        let with_start = |role: &Arc<Role>| {
+        let start = |role: &Arc<Role>| {
             let start = end;
             end += role.permissions.len();
-            (Arc::downgrade(role), start)
+            start
         };
         Self {
-            filters: FilterIndex::new(filters, PLACEHOLDER.chars().next()),
-            roles: roles.iter().map(with_start).collect(),
+            filters: Role::index_of(roles.iter().flat_map(|role| &role.permissions)),
+            starts: roles.iter().map(start).collect(),
+            roles: roles.iter().map(Arc::downgrade).collect(),
             size: index_size(roles),
         }
     }
-
-    /// The rules of `FilterIndex::candidates`. `roles` begins with those of this index.
-    pub(super) fn candidates<'a>(
-        &self,
-        roles: &'a [Arc<Role>],
-        asked: &str,
-        names: [&str; 2],
-    ) -> impl Iterator<Item = Rule<'a>> {
-        self.filters
-            .candidates(asked, names)
-            .into_iter()
-            .filter_map(move |at| {
-                let number = self.roles.partition_point(|(_, start)| *start <= at) - 1;
-                let role = roles.get(number)?;
-                Some((
-                    &**role,
-                    role.permissions.get(at - self.roles.get(number)?.1)?,
-                ))
-            })
-    }
 }
 
-struct Shared {
-    by_address: BTreeMap<Vec<usize>, Arc<RoleIndex>>,
-    /// The indexes of dropped roles are removed whenever the indexed rules have doubled.
+struct MergedIndexes {
+    /// The key has the address of each role, because a changed role keeps its id.
+    by_roles: BTreeMap<Vec<usize>, Arc<MergedIndex>>,
+    /// The indexes of dropped roles are removed whenever as many rules were requested as remained
+    /// the last time.
     rules_until_pruning: usize,
-    merged_rules: usize,
+    rules: usize,
 }
 
-impl Shared {
-    /// Counts a new index. Returns `false` if it is a merged one that does not fit.
-    fn reserve(&mut self, roles: &[Arc<Role>]) -> bool {
-        let size = index_size(roles);
+impl MergedIndexes {
+    /// Counts a new index. Returns `false` if it does not fit.
+    fn reserve(&mut self, size: usize) -> bool {
         self.rules_until_pruning = self.rules_until_pruning.saturating_sub(size);
         if self.rules_until_pruning == 0 {
-            self.by_address
-                .retain(|_, index| index.roles.iter().all(|(role, _)| role.strong_count() > 0));
-            let kept = || self.by_address.values();
-            self.rules_until_pruning = kept().map(|index| index.size).sum();
-            self.merged_rules = kept()
-                .filter(|index| index.roles.len() > 1)
-                .map(|index| index.size)
-                .sum();
+            self.by_roles
+                .retain(|_, index| index.roles.iter().all(|role| role.strong_count() > 0));
+            self.rules = self.by_roles.values().map(|index| index.size).sum();
+            self.rules_until_pruning = self.rules;
         }
-        if roles.len() > 1 {
-            if self.merged_rules + size > MERGED_RULES_MAX {
-                return false;
-            }
-            self.merged_rules += size;
+        let fits = self.rules + size <= MERGED_RULES_MAX;
+        if fits {
+            self.rules += size;
         }
-        true
+        fits
     }
 }
 
@@ -160,17 +163,17 @@ fn index_size(roles: &[Arc<Role>]) -> usize {
     roles.iter().map(|role| role.permissions.len() + 1).sum()
 }
 
-/// A single role always gets an index.
-fn index_of(roles: &[Arc<Role>]) -> Option<Arc<RoleIndex>> {
-    let addresses: Vec<usize> = roles.iter().map(|role| Arc::as_ptr(role).addr()).collect();
-    if let Some(index) = SHARED.lock().by_address.get(&addresses) {
+/// `None` if the index would exceed the limit.
+fn merged_index(roles: &[Arc<Role>]) -> Option<Arc<MergedIndex>> {
+    let key: Vec<usize> = roles.iter().map(|role| Arc::as_ptr(role).addr()).collect();
+    if let Some(index) = MERGED.lock().by_roles.get(&key) {
         return Some(Arc::clone(index));
     }
-    if !SHARED.lock().reserve(roles) {
+    if !MERGED.lock().reserve(index_size(roles)) {
         return None;
     }
-    let index = Arc::new(RoleIndex::new(roles));
+    let index = Arc::new(MergedIndex::new(roles));
     Some(Arc::clone(
-        SHARED.lock().by_address.entry(addresses).or_insert(index),
+        MERGED.lock().by_roles.entry(key).or_insert(index),
     ))
 }

@@ -16,8 +16,6 @@ mod webhook;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-pub(super) use rest::start_admin;
-
 use super::admin::NodeAdmin;
 use super::health::NodeHealth;
 use super::sample::Sampler;

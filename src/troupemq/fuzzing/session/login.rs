@@ -201,10 +201,7 @@ pub(super) fn verdict(draw: &mut Draw<'_>, wall_ms: u64) -> Verdict {
             Refusal::METHOD,
             Refusal::BUSY,
             Refusal::TOO_MANY_FAILURES,
-            Refusal {
-                code: ReasonCode::BadUserNameOrPassword,
-                reason: "",
-            },
+            Refusal::credentials(ReasonCode::BadUserNameOrPassword, ""),
         ])),
     }
 }
@@ -236,14 +233,11 @@ fn principal(kind: u8, wall_ms: u64) -> Arc<Principal> {
             share: Share::NotShared,
             ..permission("t", Activity::All)
         };
-        let one = Role {
-            id: "one".into(),
-            permissions: vec![narrow, permission("u", Activity::Subscribe)],
-        };
-        let other = Role {
-            id: "other".into(),
-            permissions: vec![permission("t/#", Activity::Publish)],
-        };
+        let one = Role::new(
+            "one".into(),
+            vec![narrow, permission("u", Activity::Subscribe)],
+        );
+        let other = Role::new("other".into(), vec![permission("t/#", Activity::Publish)]);
         [Arc::new(one), Arc::new(other)]
     });
     let restricted = |at: usize| {

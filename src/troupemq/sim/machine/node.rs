@@ -759,7 +759,7 @@ async fn assemble(
     let renderer = Arc::new(AddonRenderer::new(addons, Arc::clone(&metrics)));
     storage.set_disk_reserve(resources.disk_reserve_bytes);
     let node = ServerContext::new(
-        broker_settings::node_within(settings, &resources),
+        broker_settings::node(settings, &resources),
         metrics,
         renderer.clone(),
     );

@@ -59,9 +59,13 @@ impl TopicAccess {
         template: Option<&Template>,
         user_name: Option<&str>,
         of: &Principal,
-    ) -> Result<Option<MountPoint>, (RefusalCause, Refusal)> {
+    ) -> Result<Option<MountPoint>, Refusal> {
         let code = ReasonCode::NotAuthorized;
-        let refusal = |cause, reason| (cause, Refusal { code, reason });
+        let refusal = |cause, reason| Refusal {
+            cause,
+            code,
+            reason,
+        };
         let invalid = |reason| refusal(RefusalCause::InvalidMountPoint, reason);
         let listed = self.users_without_prefix.as_ref();
         if let Some(template) = template
@@ -131,7 +135,7 @@ impl ServerContext {
         &self,
         principal: &Principal,
         claimed_name: Option<&str>,
-    ) -> Result<(), (RefusalCause, Refusal)> {
+    ) -> Result<(), Refusal> {
         let Some(cluster) = self.cluster().filter(|_| principal.mount_point().is_none()) else {
             return Ok(());
         };
@@ -153,7 +157,11 @@ impl ServerContext {
             return Ok(());
         };
         let code = ReasonCode::ServerUnavailable;
-        Err((cause, Refusal { code, reason }))
+        Err(Refusal {
+            cause,
+            code,
+            reason,
+        })
     }
 }
 
@@ -249,7 +257,7 @@ mod tests {
         };
         let cause = |user| {
             let resolved = access.resolve(None, Some(user), &Principal::anonymous());
-            resolved.err().map(|(cause, _)| cause)
+            resolved.err().map(|refusal| refusal.cause)
         };
         assert_eq!(
             ["ann", "bob"].map(cause),

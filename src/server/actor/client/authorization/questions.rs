@@ -61,10 +61,11 @@ impl Client {
         if (self.has_takeover_flush() || !self.lifecycle.is_open())
             && self.questions().is_some_and(|it| !it.has_failed)
         {
-            self.machine.prefetch_answers(self.now);
+            self.machine.prefetch_answers(self.now, &mut self.effects);
         }
-        while let Some((ticket, question)) = self.machine.take_question() {
-            self.ask(ticket, question);
+        // A question must be polled in this turn, or its answer would not wake the actor.
+        if !self.effects.is_empty() {
+            self.run_effects(ctx);
         }
         let charge = match self.machine.backlog_bytes() {
             0 => None,
@@ -86,7 +87,7 @@ impl Client {
         true
     }
 
-    fn ask(&mut self, ticket: Ticket, question: Question) {
+    pub(in crate::actor::client) fn ask(&mut self, ticket: Ticket, question: Question) {
         // The answer releases the message together with any DISCONNECT behind it, so the message
         // cannot wait afterwards.
         let wills = OptionFuture::from(

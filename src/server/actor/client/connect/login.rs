@@ -66,9 +66,8 @@ impl Client {
     fn admit_without_login(&mut self, input: &AuthInput) {
         // [MQTT-4.12.0-1]
         if input.method.is_some() {
-            let Refusal { code, reason } = Refusal::METHOD;
-            let refused = Refused::new(RefusalCause::AuthenticationMethod, reason);
-            return self.refuse(Who::client(&input.client_id), code, refused);
+            let who = Who::client(&input.client_id);
+            return self.refuse(who, Refusal::METHOD.code, Refused::of(Refusal::METHOD));
         }
         let mut verdict = Verdict::Accept {
             principal: unrestricted(),
@@ -96,7 +95,7 @@ impl Client {
                     login.map(|login| login.with_certificate(self.transport.certificate_sha256()))
                 else {
                     // `open` has counted it as an overload.
-                    let refused = Refused::new(RefusalCause::LoginOverload, Refusal::BUSY.reason);
+                    let refused = Refused::of(Refusal::BUSY);
                     self.record_refusal(Who::client(&request.client_id), refused);
                     self.apply_verdict(Verdict::Refuse(Refusal::BUSY));
                     return;

@@ -11,7 +11,7 @@ use crate::actor::auth::refusals::Refused;
 use crate::actor::auth::state::tenant_connects::TenantConnect;
 use crate::actor::client::Client;
 use crate::actor::findings::RefusalCause;
-use crate::auth::{Principal, Refusal, Verdict};
+use crate::auth::{Principal, Verdict};
 use crate::mqtt::ReasonCode;
 use crate::session::Registration;
 use crate::telemetry::native_metrics::LoginFailure;
@@ -45,10 +45,10 @@ impl Client {
         ) {
             Ok(resolved) => resolved
                 .map(|it| it.sharing_client_ids(options.is_some_and(|it| it.shares_client_ids))),
-            Err((cause, refusal @ Refusal { code, reason })) => {
+            Err(refusal) => {
                 self.record_refusal(
                     Who::user(client_id, user_name.as_deref()),
-                    Refused::new(cause, reason).counted_as(LoginFailure::of(code)),
+                    Refused::of(refusal).counted_as(LoginFailure::of(refusal.code)),
                 );
                 *verdict = Verdict::Refuse(refusal);
                 return;
@@ -102,7 +102,7 @@ impl Client {
             self.local
                 .node()
                 .check_peer_mount_points(&self.principal, claimed_name)
-                .map_err(|(cause, Refusal { code, reason })| (code, Refused::new(cause, reason)))?;
+                .map_err(|refusal| (refusal.code, Refused::of(refusal)))?;
             return Ok(None);
         };
         let max = node

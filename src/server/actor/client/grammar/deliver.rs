@@ -7,8 +7,10 @@ use bytestring::ByteString;
 use smallvec::SmallVec;
 
 use crate::actor::client::Client;
-use crate::actor::mailbox::patterns::{self, Finish, Note, PatternSource};
-use crate::mqtt::{Delivery, Message, QoS, ReasonCode, Source, topic_filter, topic_name};
+use crate::actor::mailbox::patterns::{Finish, Note};
+use crate::mqtt::{
+    Delivery, Message, PatternSource, QoS, ReasonCode, Source, topic_filter, topic_name,
+};
 use crate::replica::consumer;
 use crate::session::AckOutcome;
 use crate::session::kubemq::{
@@ -85,14 +87,7 @@ impl Client {
             .matching_copy(&message.topic, &delivery.subscription_ids)
             .filter(|one| !(is_own && one.options.no_local));
         let mut copies: SmallVec<Delivery, 2> = matching
-            .map(|one| {
-                copy(
-                    &message,
-                    one,
-                    delivery.qos,
-                    PatternSource::untracked().into(),
-                )
-            })
+            .map(|one| copy(&message, one, delivery.qos, Source::untracked()))
             .collect();
         // A restore gives a persistent session messages and subscriptions that its connection does
         // not know.
@@ -180,12 +175,13 @@ impl Client {
         {
             return Some(canonical);
         }
-        let is_event = |source: PatternSource| {
-            source.filter.is_empty() && !topic_name::is_reserved(&message.topic)
+        let is_event = match &delivery.source {
+            Source::Pattern(source) => {
+                source.filter.is_empty() && !topic_name::is_reserved(&message.topic)
+            }
+            _ => true,
         };
-        patterns::source_of(&delivery.source)
-            .is_none_or(is_event)
-            .then_some(&*message.topic)
+        is_event.then_some(&*message.topic)
     }
 
     /// The highest QoS of a stored event. A persistent session does not keep the Packet Identifiers
@@ -207,8 +203,7 @@ impl Client {
     pub(in crate::actor::client) fn deliver_from_pattern(&mut self, delivery: Delivery) {
         self.recheck_grammar_permissions();
         let qos_max = self.store_qos_max();
-        let (Some(source), Some(state)) =
-            (patterns::source_of(&delivery.source), self.grammar_state())
+        let (Source::Pattern(source), Some(state)) = (&delivery.source, self.grammar_state())
         else {
             return;
         };
@@ -216,7 +211,7 @@ impl Client {
             return self.deliver_reply(&delivery.message);
         }
         let Some(subscribed) = state.subscriptions.get(&source.filter) else {
-            return state.finished.push((source, Finish::Unsent));
+            return state.finished.push((source.clone(), Finish::Unsent));
         };
         let copy = copy(&delivery.message, subscribed, qos_max, delivery.source);
         self.send_in_order(Delivery {
@@ -229,7 +224,7 @@ impl Client {
         let Some(state) = self.grammar_state() else {
             return;
         };
-        let copy = |one| copy(message, one, message.qos, PatternSource::untracked().into());
+        let copy = |one| copy(message, one, message.qos, Source::untracked());
         let copies: SmallVec<Delivery, 2> = state
             .subscriptions
             .matching(&message.topic)
@@ -278,8 +273,7 @@ impl Client {
     /// Accounts for a delivery that has stopped waiting. Returns true if it must not be sent,
     /// because its subscription has ended or the message has gone back to its queue.
     fn discard_if_overdue(&mut self, delivery: &Delivery) -> bool {
-        let (Some(source), Some(state)) =
-            (patterns::source_of(&delivery.source), self.grammar_state())
+        let (Source::Pattern(source), Some(state)) = (&delivery.source, self.grammar_state())
         else {
             return false;
         };
@@ -290,9 +284,9 @@ impl Client {
             return false;
         }
         let is_overdue = state.subscriptions.get(&source.filter).is_none()
-            || !state.connection.is_current(&source);
+            || !state.connection.is_current(source);
         if is_overdue {
-            state.finished.push((source, Finish::Unsent));
+            state.finished.push((source.clone(), Finish::Unsent));
         }
         is_overdue
     }
@@ -304,15 +298,17 @@ impl Client {
     ) {
         match outcome {
             AckOutcome::Received => {}
-            AckOutcome::Completed(code) if code.is_error() => self.finish(source, Finish::Rejected),
+            AckOutcome::Completed(code) if code.is_error() => self.pattern_refused(source),
             AckOutcome::Completed(_) | AckOutcome::Sent => self.finish(source, Finish::Accepted),
         }
     }
 
-    pub(in crate::actor::client) fn pattern_not_delivered(&mut self, delivery: &Delivery) {
-        if let Some(source) = patterns::source_of(&delivery.source) {
-            self.finish(source, Finish::TooLarge);
-        }
+    pub(in crate::actor::client) fn pattern_refused(&mut self, source: PatternSource) {
+        self.finish(source, Finish::Rejected);
+    }
+
+    pub(in crate::actor::client) fn pattern_not_delivered(&mut self, source: &PatternSource) {
+        self.finish(source.clone(), Finish::TooLarge);
     }
 
     fn finish(&mut self, source: PatternSource, finish: Finish) {

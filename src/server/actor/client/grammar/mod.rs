@@ -20,11 +20,13 @@ use bytestring::ByteString;
 
 use crate::actor::mailbox::inbox::Mailbox;
 use crate::actor::mailbox::patterns::{
-    Finish, Note, Outlet, PatternClient, PatternConnection, PatternSource, Patterns,
+    Finish, Note, Outlet, PatternClient, PatternConnection, Patterns,
 };
 use crate::actor::memory::buffers::byte_budget::BufferCharge;
 use crate::auth::Principal;
-use crate::mqtt::{Message, Packet, PublishRefusal, QoS, ReasonCode, UserProperties};
+use crate::mqtt::{
+    Message, Packet, PatternSource, PublishRefusal, QoS, ReasonCode, UserProperties,
+};
 use crate::session::kubemq::{
     Destination, GrammarRefusal, Pattern, Subscriptions, WILL_PREFIX, channel,
 };

@@ -3,8 +3,9 @@
 use actix::Context;
 
 use crate::actor::client::Client;
+use crate::actor::client::write::is_dispatched;
+use crate::actor::mailbox::clock;
 use crate::actor::mailbox::messages::Identity;
-use crate::actor::mailbox::{clock, patterns};
 use crate::actor::queue::ack_delay;
 use crate::actor::shared;
 use crate::mqtt::{Delivery, QoS, Source};
@@ -48,14 +49,11 @@ impl Client {
     }
 
     pub(in crate::actor::client) fn acknowledge(&mut self, source: Source, outcome: AckOutcome) {
-        let refused = self.take_refusal(outcome);
-        if let Some(source) = patterns::source_of(&source) {
-            return self.pattern_acknowledged(source, outcome);
-        }
-        if let Some(refused) = refused {
+        if let Some(refused) = self.take_refusal(outcome) {
             return self.drop_refused(source, refused);
         }
         match (source, outcome) {
+            (Source::Pattern(source), _) => self.pattern_acknowledged(source, outcome),
             (Source::Queue { seq }, AckOutcome::Received) => self
                 .outbound
                 .steps
@@ -79,13 +77,11 @@ impl Client {
     }
 
     pub(in crate::actor::client) fn not_delivered(&mut self, delivery: &Delivery, step: QueueStep) {
-        if patterns::source_of(&delivery.source).is_some() {
-            return self.pattern_not_delivered(delivery);
-        }
-        if delivery.qos != QoS::AtMostOnce && !matches!(delivery.source, Source::Share { .. }) {
+        if delivery.qos != QoS::AtMostOnce && !is_dispatched(delivery) {
             self.outbound.completed += 1;
         }
         match &delivery.source {
+            Source::Pattern(source) => self.pattern_not_delivered(source),
             // The shard raises the signal, exactly once.
             Source::Queue { seq } => self.outbound.steps.get_mut().push((*seq, step)),
             Source::Local => self.raise(delivery, step, |identity| {
@@ -126,7 +122,7 @@ impl Client {
                 });
                 self.extras.get_mut().outbound.shared.finish(group, *seq);
             }
-            Source::Local | Source::Queue { .. } | Source::Member { .. } => {
+            Source::Local | Source::Queue { .. } | Source::Member { .. } | Source::Pattern(_) => {
                 self.not_delivered(delivery, step)
             }
         }

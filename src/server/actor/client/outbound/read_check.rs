@@ -8,7 +8,6 @@ use std::sync::Arc;
 
 use crate::actor::client::Client;
 use crate::actor::findings::Kind;
-use crate::actor::mailbox::patterns;
 use crate::actor::shared;
 use crate::mqtt::{Delivery, GroupId, QoS, ReasonCode, Source, SubscriptionFilter};
 use crate::replica::command::QueueStep;
@@ -60,7 +59,7 @@ impl Client {
         }
         match &delivery.source {
             // A further copy of an event. Its last copy is reported.
-            source if patterns::source_of(source).is_some() => {}
+            Source::Pattern(_) => {}
             Source::Share { group, seq } => self.return_to_group(group, *seq),
             _ => self.withhold(delivery),
         }
@@ -94,18 +93,13 @@ impl Client {
     pub(in crate::actor::client) fn release_shared(&mut self) {
         for delivery in self.outbound.delayed.take() {
             match &delivery.source {
-                Source::Share { group, seq } if self.is_forbidden_share(&delivery) => {
+                Source::Share { group, seq } if !self.may_receive(&delivery.message.topic) => {
                     self.return_to_group(group, *seq)
                 }
                 _ => self.outbound.delayed.get_mut().push_back(delivery),
             }
         }
         self.disconnect_if_assigned();
-    }
-
-    fn is_forbidden_share(&self, delivery: &Delivery) -> bool {
-        patterns::source_of(&delivery.source).is_none()
-            && !self.may_receive(&delivery.message.topic)
     }
 
     fn return_to_group(&mut self, group: &GroupId, seq: u64) {
@@ -125,6 +119,8 @@ impl Client {
                 self.outbound.completed += u32::from(delivery.qos != QoS::AtMostOnce);
                 self.extras.get_mut().outbound.withheld.push(*seq);
             }
+            // Only deliveries from a queue are withheld.
+            Source::Pattern(_) => {}
             Source::Share { group, seq } => {
                 self.extras.get_mut().outbound.shared.release(group, *seq);
                 shared::withhold(self.local.node(), group.clone(), *seq, self.connection);

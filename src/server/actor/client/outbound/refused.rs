@@ -90,6 +90,7 @@ impl Client {
                 let refusals = self.extras.get_mut().outbound.refusals.get_mut();
                 refusals.commands.extend(command);
             }
+            Source::Pattern(source) => self.pattern_refused(source),
             Source::Share { group, seq } => {
                 self.extras.get_mut().outbound.shared.release(&group, seq);
                 if let Some(command) = self.drop_command(Some(&group), seq, refused.refusal) {

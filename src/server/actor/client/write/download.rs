@@ -16,7 +16,6 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::actor::client::Client;
 use crate::actor::context::ServerContext;
-use crate::actor::mailbox::patterns;
 use crate::actor::memory::buffers::payloads::{PayloadHolders, PayloadKey};
 use crate::actor::memory::buffers::scale::BATCH_BYTES;
 use crate::actor::worker::fetch::{RELOADED_BYTES_MIN, task_failed};
@@ -172,11 +171,11 @@ impl Client {
                 let owner = QueueOwner::Session(identity.client().clone());
                 Some((identity.shard, owner, *seq))
             }
-            Source::Share { group, seq } if patterns::source_of(source).is_none() => {
+            Source::Share { group, seq } => {
                 let shard = self.local.node().shard_of_group(group);
                 Some((shard, QueueOwner::Group(group.clone()), *seq))
             }
-            Source::Share { .. } | Source::Local | Source::Member { .. } => None,
+            Source::Local | Source::Member { .. } | Source::Pattern(_) => None,
         }
     }
 
@@ -188,7 +187,9 @@ impl Client {
             Source::Share { group, .. } => {
                 node.read(node.shard_of_group(group), State::is_fetch_budget_short)
             }
-            Source::Queue { .. } | Source::Local | Source::Member { .. } => None,
+            Source::Queue { .. } | Source::Local | Source::Member { .. } | Source::Pattern(_) => {
+                None
+            }
         };
         bytes <= node.memory().buffers.send_bytes() && is_budget_short() != Some(true)
     }

@@ -75,7 +75,7 @@ impl Writer {
 
 /// Whether a delivery has bypassed the connection's queue, which waits for the socket.
 pub(super) fn is_dispatched(delivery: &Delivery) -> bool {
-    matches!(delivery.source, Source::Share { .. })
+    matches!(delivery.source, Source::Share { .. } | Source::Pattern(_))
 }
 
 impl Client {
