@@ -37,7 +37,7 @@ async fn only_valid_tokens_and_logins_of_the_provider_open_the_api() {
         more: api::xml(&(auth(&issuer, console, &more) + proxies)),
         ..Config::default()
     });
-    node.log = Some("info,troupemq_http=debug,troupemq_connectors=debug");
+    node.log = Some("info,troupemq_admin=debug,troupemq_http=debug,troupemq_connectors=debug");
     node.start();
     let certificate = pki.path().join("server.pem");
     let config = node.data().with_file_name("config.xml");

@@ -440,7 +440,7 @@ async fn a_change_of_one_user_or_role_checks_only_its_offline_sessions() {
     let mut config = Config::default();
     enable_with(&mut config, "");
     let mut node = Node::new(config);
-    node.log = Some("info,troupemq_http::admin=debug");
+    node.log = Some("info,troupemq::admin::service=debug");
     node.start();
     let api = Api::of(&node);
     for (name, sessions) in [("ann", 1), ("bob", 2), ("eve", 4)] {
