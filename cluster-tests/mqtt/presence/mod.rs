@@ -53,14 +53,5 @@ pub fn split_version(event: &Publish) -> (Vec<(&str, &str)>, u64) {
     let Some(("troupemq-version", version)) = properties.pop() else {
         panic!("the version is not the last property: {event:?}")
     };
-    assert_eq!(
-        properties
-            .iter()
-            .filter(|(name, _)| *name == "version")
-            .count(),
-        1,
-        "{event:?}"
-    );
-    properties.pop_if(|last| *last == ("version", version));
     (properties, version.parse().expect("a number"))
 }

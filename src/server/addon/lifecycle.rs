@@ -116,17 +116,11 @@ fn user_properties(event: &Lifecycle) -> UserProperties {
         LifecycleEvent::Connected { user_properties } => user_properties.as_slice(),
         LifecycleEvent::Disconnected { .. } => &[],
     };
-    // Released programs read `version`, which a client may use for its own purposes.
-    let is_taken = own.iter().any(|(name, _)| name == "version");
-    let names = ["version", "troupemq-version"]
-        .into_iter()
-        .skip(usize::from(is_taken))
-        .filter(|_| event.version() > 0);
-    let version = ByteString::from(event.version().to_string());
-    own.iter()
-        .cloned()
-        .chain(names.map(|name| (ByteString::from_static(name), version.clone())))
-        .collect()
+    let version = (event.version() > 0).then(|| {
+        let name = ByteString::from_static("troupemq-version");
+        (name, event.version().to_string().into())
+    });
+    own.iter().cloned().chain(version).collect()
 }
 
 /// The user properties that say why and where a connection ended. An event from before cluster

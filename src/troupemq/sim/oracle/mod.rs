@@ -632,7 +632,7 @@ impl Oracle {
         self.lifecycles
             .delivered(&self.profiles, &publish.topic, payload, packet_id)?;
         // An event that was stored before cluster version 7 has no version.
-        let Ok(version) = property(publish, &["version"]).parse() else {
+        let Ok(version) = property(publish, &["troupemq-version"]).parse() else {
             return Ok(());
         };
         self.coverage.hit("events with a version");
