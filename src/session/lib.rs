@@ -44,7 +44,7 @@ mod machine_test;
 #[cfg(test)]
 mod test_kit;
 
-pub use interface::{auth_input as authenticate, effect};
+pub use interface::effect;
 pub use limits::settings;
 
 pub use effect::{

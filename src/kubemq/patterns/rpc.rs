@@ -75,9 +75,6 @@ pub enum RpcError {
     Timeout,
     #[error("too many requests are pending on this node; try again, or raise <rpc-max-pending>")]
     TooManyPending,
-    /// Never returned. It is part of the released API.
-    #[error("commands and queries need all nodes of the cluster to be upgraded")]
-    NotUpgraded,
 }
 
 fn encode(value: &impl Serialize) -> Bytes {

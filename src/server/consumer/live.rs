@@ -31,9 +31,6 @@ pub enum SubscribeError {
     InvalidFilter(String),
     #[error("the node is starting, or cannot reach a majority of its cluster; try again")]
     Unavailable,
-    /// Never returned. It is part of the released API.
-    #[error("this needs all nodes of the cluster to be upgraded")]
-    OldRelease,
 }
 
 /// A filter of the live session.

@@ -68,11 +68,6 @@ pub enum ChannelError {
     #[error("the cluster cannot store more messages: {0}")]
     StorageFull(&'static str),
 
-    /// Never returned. It is part of the released API.
-    #[error(
-        "stores, queues and channel management need all nodes of the cluster to be upgraded to this release"
-    )]
-    NotUpgraded,
     #[error("Error 402: server persistence server is not ready")]
     Unavailable,
     #[error("too many messages are waiting to be stored; retry later")]
@@ -92,8 +87,6 @@ pub enum ErrorKind {
     Invalid,
     NotFound,
     LimitReached,
-    /// Never returned. It is part of the released API.
-    NotUpgraded,
     /// The same request may succeed in a moment.
     Unavailable,
 }
@@ -121,7 +114,6 @@ impl ChannelError {
             | Self::TooManyWaiting(_)
             | Self::QueueFull
             | Self::StorageFull(_) => ErrorKind::LimitReached,
-            Self::NotUpgraded => ErrorKind::NotUpgraded,
             Self::Unavailable | Self::Overloaded | Self::OutcomeUnknown | Self::Unreadable(_) => {
                 ErrorKind::Unavailable
             }

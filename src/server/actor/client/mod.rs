@@ -63,7 +63,6 @@ use crate::replica::ConnectionRef;
 use crate::session::{Effect, LazyBox, Machine, Now};
 
 pub use crate::actor::mailbox::messages::{ClientItem, Identity};
-pub use crate::actor::memory::buffers::read_budget::ReadBudget as Room;
 pub use connect::takeover;
 pub use subscribe::retained;
 

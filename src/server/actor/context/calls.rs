@@ -35,9 +35,6 @@ type Handler = Arc<dyn Fn(NodeId, Bytes) -> BoxFuture<'static, Response> + Send 
 pub enum CallError {
     #[error("the node is not reachable")]
     Unreachable,
-    /// Never returned. It is part of the released API.
-    #[error("the node runs an older release; upgrade all nodes")]
-    OldRelease,
     #[error("the node did not respond in time")]
     Timeout,
     /// The handler's error, or the node has no such service.

@@ -8,7 +8,6 @@ use crate::actor::memory::state::cluster_budget::ClusterBudget;
 use crate::replica::NodeId;
 
 pub use crate::actor::memory::state::cluster_budget::StoredCharge;
-pub use StoredCharge as Charge;
 
 /// The largest default reserve. No margin that follows from the size of a volume is larger.
 pub(super) const HEADROOM_BYTES_MAX: u64 = 1 << 30;

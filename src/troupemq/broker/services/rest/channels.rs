@@ -175,7 +175,6 @@ fn failed(name: &str) -> impl Fn(ChannelError) -> ApiError {
         ErrorKind::Invalid => ApiError::invalid(error),
         ErrorKind::NotFound => ApiError::not_found(name),
         ErrorKind::LimitReached => ApiError::conflict(error),
-        ErrorKind::NotUpgraded => ApiError::not_active(),
         ErrorKind::Unavailable => ApiError::unavailable(error),
     }
 }
