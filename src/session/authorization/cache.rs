@@ -2,14 +2,14 @@
 
 use super::{Key, Question, ServiceAnswer};
 
-pub(super) const ENTRIES_MAX: usize = 32;
+pub(crate) const ENTRIES_MAX: usize = 32;
 /// The longest topic fits beside the usual ones.
 const TOPIC_BYTES_MAX: usize = 128 * 1024;
 /// The time between attempts to renew one entry.
 const RENEWAL_RETRY_MS: u64 = 1000;
 
 #[derive(Debug, Default)]
-pub(super) struct Cache {
+pub(crate) struct Cache {
     entries: Vec<Entry>,
     uses: u64,
     /// The index of the last hit. Clients repeat a topic or cycle through several, so a search
@@ -29,7 +29,7 @@ struct Entry {
 
 impl Cache {
     /// The answer unless it has expired, and whether the caller should renew it now.
-    pub(super) fn get(&mut self, key: Key<'_>, now_ms: u64) -> Option<(ServiceAnswer, bool)> {
+    pub(crate) fn get(&mut self, key: Key<'_>, now_ms: u64) -> Option<(ServiceAnswer, bool)> {
         let mut indexes = (self.last_hit..self.entries.len()).chain(0..self.last_hit);
         self.last_hit = indexes.find(|index| {
             self.entries
@@ -49,7 +49,7 @@ impl Cache {
         Some((entry.answer, is_due))
     }
 
-    pub(super) fn insert(
+    pub(crate) fn insert(
         &mut self,
         question: Question,
         answer: ServiceAnswer,
@@ -82,7 +82,7 @@ impl Cache {
         });
     }
 
-    pub(super) fn size_bytes(&self) -> usize {
+    pub(crate) fn size_bytes(&self) -> usize {
         self.entries.capacity() * size_of::<Entry>() + self.topic_bytes()
     }
 

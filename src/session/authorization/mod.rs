@@ -1,7 +1,6 @@
 //! The questions for an authorization service, and its answers. The caller sends the requests.
 
-mod cache;
-pub(crate) mod lookup;
+pub(crate) mod cache;
 
 use bytestring::ByteString;
 
@@ -62,7 +61,7 @@ impl Question {
         })
     }
 
-    fn key(&self) -> Key<'_> {
+    pub(crate) fn key(&self) -> Key<'_> {
         Key {
             action: self.action,
             qos: self.qos,
@@ -101,7 +100,7 @@ impl<'a> Key<'a> {
     }
 
     /// Copies the topic, because a slice would keep its whole packet in memory.
-    fn question(self) -> Question {
+    pub(crate) fn question(self) -> Question {
         Question {
             action: self.action,
             topic: self.topic.into(),

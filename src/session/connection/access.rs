@@ -5,7 +5,7 @@ use bytestring::ByteString;
 
 use super::connected::Connected;
 use super::inbound::check_topic;
-use crate::authorization::lookup::Lookup;
+use super::lookup::Lookup;
 use crate::authorization::{Decision, Key, ServiceAnswer};
 use crate::interface::activity::{Denial, Reports};
 use crate::interface::effect::Effect;

@@ -6,6 +6,7 @@ pub(crate) mod closing;
 pub(crate) mod connected;
 pub(crate) mod end;
 mod inbound;
+pub(crate) mod lookup;
 mod subscribe;
 pub(crate) mod topic_alias;
 

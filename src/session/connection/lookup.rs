@@ -2,8 +2,8 @@
 //!
 //! The packet waits for one request at a time. Renewals and prefetches run beside it.
 
-use super::cache::{Cache, ENTRIES_MAX};
-use super::{Key, Question, ServiceAnswer};
+use crate::authorization::cache::{Cache, ENTRIES_MAX};
+use crate::authorization::{Key, Question, ServiceAnswer};
 use crate::interface::effect::{Effect, Ticket};
 
 /// After a request has taken this long to fail, the other filters of its SUBSCRIBE are not asked
