@@ -79,7 +79,7 @@ pub(super) fn of_present(condition: &Condition, last_at: Timestamp) -> ClientFin
         count: count.max(1) as u64,
         last_at,
         detail,
-        remedy,
+        remedy: remedy.into(),
     }
 }
 
@@ -225,7 +225,7 @@ pub(super) fn of_past(finding: &Finding, has_queue_prefix: bool) -> Option<Clien
         count: finding.count,
         last_at: Timestamp(finding.last_at_ms),
         detail,
-        remedy,
+        remedy: remedy.into(),
     })
 }
 
