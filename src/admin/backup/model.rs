@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 use troupemq_core::replica::backup::Counts;
 use utoipa::ToSchema;
 
+use super::schedule::BackupSchedule;
 use crate::rest::model::Timestamp;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -130,7 +131,7 @@ pub enum BackupPhase {
     Restoring,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct BackupCounts {
     pub sessions: u64,
@@ -176,8 +177,15 @@ pub struct BackupResponse {
     pub backup: Backup,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct BackupList {
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct BackupList {
     /// Newest first.
-    pub items: Vec<Backup>,
+    pub(super) items: Vec<Backup>,
+    /// Nodes that did not answer. The list lacks their backups and restores.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) missing_nodes: Vec<String>,
+    /// Absent if no backups are scheduled.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) schedule: Option<BackupSchedule>,
 }

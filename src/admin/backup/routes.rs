@@ -15,15 +15,15 @@ use actix_web::http::header::{ContentDisposition, ContentType};
 use actix_web::web::{Data, Json, Path, Payload, ServiceConfig};
 use actix_web::{HttpResponse, ResponseError, delete, get, post};
 use futures_util::{StreamExt, stream};
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use tokio::io::AsyncWriteExt;
 use utoipa::{IntoParams, OpenApi, ToSchema};
 
 use super::error::BackupError;
 use super::file::{HEADER_BYTES, read_header};
 use super::folder::{self, EXTENSION, Partial};
-use super::model::{Backup, BackupResponse};
-use super::schedule::{BackupSchedule, Scheduler};
+use super::model::{BackupList, BackupResponse};
+use super::schedule::Scheduler;
 use super::service::Backups;
 use super::space::STEP_BYTES;
 use crate::rest::{ApiError, Caller, Operator, Params};
@@ -51,20 +51,6 @@ pub(crate) struct Document;
     reason = "it only describes the body in the OpenAPI document"
 )]
 struct BackupFile(Vec<u8>);
-
-// The released `model::BackupList` cannot gain a field.
-#[derive(Serialize, ToSchema)]
-#[serde(rename_all = "camelCase")]
-struct BackupList {
-    /// Newest first.
-    items: Vec<Backup>,
-    /// Nodes that did not answer. The list lacks their backups and restores.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    missing_nodes: Vec<String>,
-    /// Absent if no backups are scheduled.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    schedule: Option<BackupSchedule>,
-}
 
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]

@@ -8,7 +8,7 @@ use troupemq_telemetry::{RateLimited, warn_limited};
 use super::peers::Request;
 use super::{Admin, blocking, files};
 use crate::rest::ApiError;
-use crate::rest::model::{AuditEntry, AuditRecord, Page, escape_json};
+use crate::rest::model::{AuditRecord, Page, escape_json};
 
 pub(super) const FILE_BYTES_MAX: u64 = 8 * 1024 * 1024;
 /// The number of rotated files.
@@ -32,20 +32,6 @@ impl Admin {
     }
 
     /// The latest entries of all nodes, newest first.
-    pub async fn audit_log(&self, limit: usize) -> Page<AuditEntry> {
-        let Page {
-            items,
-            links,
-            missing_nodes,
-        } = self.audit_records(limit).await;
-        Page {
-            items: items.into_iter().map(|record| record.entry).collect(),
-            links,
-            missing_nodes,
-        }
-    }
-
-    /// Like [`Self::audit_log`], with each entry's `sub`.
     pub(crate) async fn audit_records(&self, limit: usize) -> Page<AuditRecord> {
         let mut page = self
             .ask_all::<Vec<AuditRecord>>(&Request::AuditLog(limit))

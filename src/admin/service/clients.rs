@@ -9,7 +9,9 @@ use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use troupemq_config::settings::Network;
 use troupemq_core::replica::session::StoredSession;
-use troupemq_core::replica::{Command, ConnectionRef, Identity, NodeId, State, Subject};
+use troupemq_core::replica::{
+    Command, ConnectionRef, Identity, NodeId, QueueOwner, State, Subject,
+};
 use troupemq_core::signal::ConnectionFacts;
 use troupemq_mqtt::{ReasonCode, codec, topic_filter};
 use troupemq_server::actor::mailbox::transport::{CertificateDetails, ProxyDetails, TlsDetails};
@@ -22,8 +24,8 @@ use super::{Admin, Cursor, Listing};
 use crate::rest::ApiError;
 use crate::rest::model::{
     CertificateInformation, ClientDetails, ClientItem, ConnectionDetails, LastConnection,
-    ListedClient, ProxyInformation, QueuedMessageStrategy, Restrictions, Subscription, Tenancy,
-    Timestamp, TlsInformation, Tlv,
+    ProxyInformation, QueuedMessageStrategy, Restrictions, Subscription, Timestamp, TlsInformation,
+    Tlv,
 };
 
 /// HiveMQ does not page subscriptions, so a page is large enough for all but extreme clients.
@@ -45,6 +47,8 @@ pub struct ClientSearch {
     pub topic: Option<String>,
     pub connected: Option<bool>,
     pub node: Option<String>,
+    /// The prefix of a tenant.
+    pub mount_point: Option<String>,
 }
 
 impl ClientSearch {
@@ -79,6 +83,10 @@ impl ClientSearch {
                     .is_some_and(|name| name.contains(part))
             })
             && self.address.is_none_or(|network| is_from(session, network))
+            && self
+                .mount_point
+                .as_deref()
+                .is_none_or(|prefix| is_mounted_at(session, prefix))
             && self.topic.as_deref().is_none_or(subscribes)
     }
 }
@@ -142,11 +150,9 @@ fn is_mounted_at(session: &StoredSession, wanted: &str) -> bool {
         .is_some_and(|prefix| matches!(prefix.strip_prefix(wanted), Some("" | "/")))
 }
 
-fn tenancy(id: &str, prefix: Option<&str>) -> Tenancy {
-    Tenancy {
-        mount_point: prefix.map(str::to_owned),
-        client_id: prefix.map(|_| own_client_id(id, prefix).to_owned()),
-    }
+/// The id that the client of a session uses, if it has a mount point.
+fn mounted_client_id(id: &str, prefix: Option<&str>) -> Option<String> {
+    prefix.map(|_| own_client_id(id, prefix).to_owned())
 }
 
 /// When an offline session lost its connection. A session from a backup or an older release has no
@@ -213,24 +219,6 @@ impl Admin {
         limit: usize,
         with_details: bool,
     ) -> Result<Listing<ClientItem>, ApiError> {
-        let Listing { items, next } = self
-            .list_clients(search, None, cursor, limit, with_details)
-            .await?;
-        Ok(Listing {
-            items: items.into_iter().map(|item| item.client).collect(),
-            next,
-        })
-    }
-
-    /// Like [`Self::clients`], with the mount points that the released types cannot hold.
-    pub(crate) async fn list_clients(
-        &self,
-        search: &ClientSearch,
-        mount_point: Option<&str>,
-        cursor: Option<&Cursor>,
-        limit: usize,
-        with_details: bool,
-    ) -> Result<Listing<ListedClient>, ApiError> {
         self.catch_up(self.shards().filter(|_| cursor.is_none()))
             .await?;
         let node = search
@@ -242,39 +230,29 @@ impl Admin {
         let after = cursor
             .map(|cursor| cursor.key(|start| self.client_ids_from(start)))
             .transpose()?;
-        let is_wanted = |it: &StoredSession| {
-            mount_point.is_none_or(|prefix| is_mounted_at(it, prefix)) && search.matches(it, node)
-        };
         let read = |state: &State, after: Option<&str>| {
             sessions(state, after, |session| {
-                is_wanted(session).then(|| Summary::of(session))
+                search.matches(session, node).then(|| Summary::of(session))
             })
         };
         let name_of = self.node_names();
         let view = |session: Summary| {
             let id = session.client.to_string();
             let facts = &session.facts;
-            let tenancy = tenancy(&id, facts.mount_point());
             let id_bytes = id.len()
                 + facts
                     .mount_point()
                     .map_or(0, |prefix| prefix.len() + id.len());
-            let listed = |client| ListedClient {
-                client,
-                tenancy,
-                findings: Vec::new(),
+            let brief = ClientItem {
+                mount_point: facts.mount_point().map(str::to_owned),
+                client_id: mounted_client_id(&id, facts.mount_point()),
+                id,
+                ..ClientItem::default()
             };
             if !with_details {
-                return (
-                    listed(ClientItem {
-                        id,
-                        ..ClientItem::default()
-                    }),
-                    id_bytes,
-                );
+                return (brief, id_bytes);
             }
             let item = ClientItem {
-                id,
                 connected: Some(session.connection.is_some()),
                 node: session
                     .connection
@@ -286,9 +264,10 @@ impl Admin {
                 session_expiry_interval: Some(session.expiry_s.into()),
                 message_queue_size: Some(session.queued),
                 subscription_count: Some(session.subscriptions),
+                ..brief
             };
             (
-                listed(item),
+                item,
                 id_bytes + facts.username.as_deref().map_or(0, str::len),
             )
         };
@@ -326,10 +305,6 @@ impl Admin {
         stored.flatten().unwrap_or_else(|| MountPoint::of_key(id))
     }
 
-    pub(crate) fn tenancy(&self, id: &str) -> Tenancy {
-        tenancy(id, self.mount_point(id).as_ref().map(MountPoint::prefix))
-    }
-
     /// The user name, unless it is a credential.
     pub(super) fn username(&self, facts: &ConnectionFacts) -> Option<String> {
         facts
@@ -365,6 +340,7 @@ impl Admin {
 
     pub async fn client(&self, id: &str) -> Result<ClientDetails, ApiError> {
         let session = self.session(id).await?;
+        let prefix = session.facts.mount_point();
         let mut client = ClientDetails {
             id: id.to_owned(),
             connected: session.connection.is_some(),
@@ -374,8 +350,14 @@ impl Admin {
             will_present: session.has_will,
             restrictions: None,
             connection: None,
+            mount_point: prefix.map(str::to_owned),
+            client_id: mounted_client_id(id, prefix),
+            holding_publishers: None,
+            grace_ends_at: self.grace_end(&QueueOwner::Session(id.into())),
+            last_connection: None,
         };
         let Some(connection) = session.connection else {
+            client.last_connection = self.last_connection(id)?;
             return Ok(client);
         };
         // During a fail-over the node is gone, and the replicated details are still useful.
@@ -385,6 +367,7 @@ impl Admin {
             .ok()
             .flatten();
         client.message_queue_size += local.as_ref().map_or(0, |local| local.queued);
+        client.holding_publishers = self.is_holding_publishers(id).await.then_some(true);
         client.connected_at = Some(Timestamp(session.facts.connected_at_ms));
         client.restrictions = Some(Restrictions {
             max_message_size: local.as_ref().map(|local| local.max_packet_size),
@@ -406,7 +389,7 @@ impl Admin {
     }
 
     /// `None` unless the client has an offline session.
-    pub(crate) fn last_connection(&self, id: &str) -> Result<Option<LastConnection>, ApiError> {
+    fn last_connection(&self, id: &str) -> Result<Option<LastConnection>, ApiError> {
         let found = self.read(self.node.shard_of(id), |state| {
             let session = state
                 .stored_session(id)
@@ -416,7 +399,7 @@ impl Admin {
         Ok(found.map(|(facts, disconnected_at)| LastConnection {
             username: self.username(&facts),
             source_ip: facts.client_ip.as_deref().map(str::to_owned),
-            mqtt_version: facts.protocol.name(),
+            mqtt_version: facts.protocol.name().to_owned(),
             connected_at: Timestamp(facts.connected_at_ms),
             disconnected_at,
         }))

@@ -11,20 +11,28 @@ use crate::rest::model::{Connector, MessageView, Timestamp};
 
 impl Admin {
     pub async fn connectors(&self) -> Vec<Connector> {
-        let view = |status: ConnectorStatus| Connector {
-            name: status.name,
-            kind: status.kind,
-            node: status.node,
-            state: status.state.text().to_uppercase(),
-            since: Timestamp(status.since_ms),
-            backlog: status.backlog,
-            backlog_bytes: status.backlog_bytes,
-            backlog_max: status.backlog_max,
-            oldest_age_ms: status.oldest_age_ms,
-            last_error: status.last_error,
-            delivered: status.delivered,
-            rejected: status.rejected,
-            failures: status.failures,
+        let dead_letters = self.dead_letter_counts();
+        let view = |status: ConnectorStatus| {
+            let description = self.describe_connector(&status.name).unwrap_or_default();
+            Connector {
+                dead_letters: dead_letters.get(&status.name).copied(),
+                name: status.name,
+                kind: status.kind,
+                node: status.node,
+                state: status.state.text().to_uppercase(),
+                since: Timestamp(status.since_ms),
+                backlog: status.backlog,
+                backlog_bytes: status.backlog_bytes,
+                backlog_max: status.backlog_max,
+                oldest_age_ms: status.oldest_age_ms,
+                last_error: status.last_error,
+                delivered: status.delivered,
+                rejected: status.rejected,
+                failures: status.failures,
+                destination: description.destination,
+                topics: description.topics,
+                can_replay: description.dead_letters.is_some(),
+            }
         };
         self.client
             .cluster_connectors()
@@ -34,12 +42,12 @@ impl Admin {
             .collect()
     }
 
-    pub(crate) fn describe_connector(&self, name: &str) -> Option<Description> {
+    fn describe_connector(&self, name: &str) -> Option<Description> {
         self.client.describe_connector(name)
     }
 
     /// The connectors that keep dead letters in the broker, and how many each has.
-    pub(crate) fn dead_letter_counts(&self) -> BTreeMap<String, u64> {
+    fn dead_letter_counts(&self) -> BTreeMap<String, u64> {
         let count = |status: ConnectorStatus| Some((status.name, status.dead_letters?));
         self.client
             .connectors()

@@ -10,7 +10,9 @@ use troupemq_telemetry::logging;
 use super::Admin;
 use super::peers::{Request, TIMEOUT};
 use crate::rest::ApiError;
-use crate::rest::model::{CommandResponse, Flushes, LogLevel, NodeItem, Page, StatusReport};
+use crate::rest::model::{
+    CommandResponse, Flushes, LogLevel, MemberReport, NodeItem, Page, StatusReport,
+};
 
 /// A drain of many clients takes minutes. The command continues after this time.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(3600);
@@ -35,7 +37,7 @@ pub enum ClusterCommand {
 
 /// Implemented by the composition root.
 pub trait NodeControl: Send + Sync + 'static {
-    /// Must not block.
+    /// Must not block. The report is not [completed](StatusReport::completed).
     fn status(&self) -> StatusReport;
 
     /// Resolves when the command has finished. An error says what to do.
@@ -54,21 +56,14 @@ pub trait NodeControl: Send + Sync + 'static {
 impl Admin {
     /// The cluster as the named node sees it.
     pub async fn status_of(&self, node: Option<&str>) -> Result<StatusReport, ApiError> {
-        self.ask(self.find_node(node)?, &Request::Status, TIMEOUT)
-            .await
-    }
-
-    /// The zone of each member that has one, by the member's name.
-    pub(crate) fn zones(&self) -> BTreeMap<String, String> {
-        self.cluster.zones()
-    }
-
-    pub(crate) fn cluster_version(&self) -> u16 {
-        self.cluster.cluster_version()
-    }
-
-    pub(crate) fn flushes(&self) -> BTreeMap<String, Flushes> {
-        Flushes::by_member(&self.node)
+        let id = self.find_node(node)?;
+        // This node also answers while it stops, when it takes no more calls.
+        let report = if id == self.cluster.node() {
+            self.status()
+        } else {
+            self.ask(id, &Request::Status, TIMEOUT).await?
+        };
+        Ok(report.completed(&self.node))
     }
 
     pub fn nodes(&self) -> Vec<NodeItem> {
@@ -87,13 +82,17 @@ impl Admin {
         {
             *clients.entry(name_of(node)).or_default() += count;
         }
-        let item = |member: crate::rest::model::MemberReport| NodeItem {
+        let mut zones = self.cluster.zones();
+        let mut flushes = Flushes::by_member(&self.node);
+        let item = |member: MemberReport| NodeItem {
             clients: clients.get(&member.name).copied().unwrap_or(0),
             leads: groups
                 .iter()
                 .filter(|group| group.leader.as_ref() == Some(&member.name))
                 .map(|group| group.name.clone())
                 .collect(),
+            zone: zones.remove(&member.name),
+            flushes: flushes.remove(&member.name),
             member,
         };
         members.into_iter().map(item).collect()

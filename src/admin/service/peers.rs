@@ -137,7 +137,7 @@ impl Admin {
             serde_json::to_vec(result)
         }
         match request {
-            Request::Status => json(&Ok(self.status())),
+            Request::Status => json(&Ok(self.status().for_peer())),
             Request::Command(command) => {
                 json(&self.control.run(command).await.map_err(ApiError::conflict))
             }

@@ -1,7 +1,7 @@
 //! Lists and shows shared subscriptions.
 
 use bytestring::ByteString;
-use troupemq_core::replica::{ShardId, State};
+use troupemq_core::replica::{QueueOwner, ShardId, State};
 use troupemq_mqtt::GroupId;
 
 use super::clients::{CANDIDATES_MAX, is_internal};
@@ -132,6 +132,7 @@ impl Admin {
             message_queue_size,
             queued_bytes,
             members: listed,
+            grace_ends_at: self.grace_end(&QueueOwner::Group(id.clone())),
         })
     }
 }

@@ -29,8 +29,11 @@ pub mod model {
     pub use super::overview::{
         ClusterTotals, Health, NodeState, Overview, OverviewGroup, OverviewNode,
     };
-    pub use super::record::samples::{Rates, Reading};
-    pub use super::record::timeline::{Failover, FailoverCause, FailoverClients, LeaderChange};
+    pub use super::record::attention::{Attention, AttentionKind};
+    pub use super::record::samples::{ConnectRates, Rates, Reading};
+    pub use super::record::timeline::{
+        Failover, FailoverCause, FailoverClients, LeaderChange, TimelineEntry,
+    };
     pub use super::record::undelivered::{UndeliveredExample, UndeliveredKind, UndeliveredReason};
     pub use super::subscribe::{PAYLOAD_BYTES_MAX, decode_payload, encode_base64};
 }

@@ -20,7 +20,7 @@ use crate::admin::Admin;
 use crate::rest::ApiError;
 use crate::rest::model::{Delays, Flushes, MemoryReport};
 
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Overview {
     /// The node that answered.
@@ -34,29 +34,20 @@ pub struct Overview {
     /// Sorted by name.
     pub nodes: Vec<OverviewNode>,
     pub groups: Vec<OverviewGroup>,
-}
-
-// The released `Overview` cannot gain a field.
-#[derive(Debug, Serialize, ToSchema)]
-#[serde(rename_all = "camelCase")]
-pub(super) struct OverviewResponse {
-    #[serde(flatten)]
-    overview: Overview,
     /// Most urgent first. `health` describes only the nodes, so it can be `HEALTHY` although this list has items.
-    attention: Vec<Attention>,
-    /// Nodes of an older release do not add to it.
-    connects_per_second: ConnectRates,
+    pub attention: Vec<Attention>,
+    pub connects_per_second: ConnectRates,
     /// The CPU use of each node that reports it. 100 is one core.
-    cpu_percent: BTreeMap<String, u64>,
+    pub cpu_percent: BTreeMap<String, u64>,
     /// The flush time of each node that reports it.
-    flushes: BTreeMap<String, Flushes>,
+    pub flushes: BTreeMap<String, Flushes>,
     /// The CPU throttling and the round trips of each node that reports them.
-    delays: BTreeMap<String, Delays>,
+    pub delays: BTreeMap<String, Delays>,
     /// The memory of each node that reports it.
-    memory: BTreeMap<String, MemoryReport>,
+    pub memory: BTreeMap<String, MemoryReport>,
     /// Nodes that have not reported recently. Rates, in-memory queues and `attention` lack their part.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    missing_nodes: Vec<String>,
+    pub missing_nodes: Vec<String>,
 }
 
 /// `DEGRADED` means that the cluster works although a node is out of service or catching up. `DOWN` means that the
@@ -155,12 +146,12 @@ pub struct OverviewGroup {
 }
 
 /// Get the health, totals, rates, nodes and shards of the cluster
-#[utoipa::path(tag = "Monitoring", responses((status = 200, description = "The cluster as the answering node sees it", body = OverviewResponse)))]
+#[utoipa::path(tag = "Monitoring", responses((status = 200, description = "The cluster as the answering node sees it", body = Overview)))]
 #[get("/api/v1/management/overview")]
 pub(super) async fn get_overview(
     recorder: Data<Recorder>,
     admin: Data<Admin>,
-) -> Result<Json<OverviewResponse>, ApiError> {
+) -> Result<Json<Overview>, ApiError> {
     let cluster = recorder
         .context
         .node()
@@ -178,7 +169,7 @@ pub(super) async fn get_overview(
     Ok(Json(response))
 }
 
-fn overview(recorder: &Recorder, cluster: &Cluster) -> OverviewResponse {
+fn overview(recorder: &Recorder, cluster: &Cluster) -> Overview {
     let status = cluster.status();
     let mut members = cluster.members();
     let now_ms = clock::wall_ms();
@@ -241,7 +232,7 @@ fn overview(recorder: &Recorder, cluster: &Cluster) -> OverviewResponse {
     let reports: Vec<_> = reporting
         .filter_map(|(member, _)| Some((member.name.as_str(), conditions.get(&member.id)?)))
         .collect();
-    OverviewResponse {
+    Overview {
         attention: attention::list(
             &reports,
             &full_stored_queues,
@@ -260,16 +251,14 @@ fn overview(recorder: &Recorder, cluster: &Cluster) -> OverviewResponse {
             .filter(|node| node.reading.is_none())
             .map(|node| node.name.clone())
             .collect(),
-        overview: Overview {
-            node: status.node_name,
-            health,
-            summary,
-            warnings,
-            totals,
-            per_second,
-            nodes,
-            groups,
-        },
+        node: status.node_name,
+        health,
+        summary,
+        warnings,
+        totals,
+        per_second,
+        nodes,
+        groups,
     }
 }
 

@@ -3,7 +3,7 @@
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::path::{Path, PathBuf};
 
-use super::protocol::{Answer, Command, LINE_BYTES_MAX, Line, Request, VERSION, WithDetails};
+use super::protocol::{Answer, Command, LINE_BYTES_MAX, Line, Request, VERSION};
 use super::socket;
 
 /// Why a command failed. Each message says what to do.
@@ -47,17 +47,8 @@ pub enum CallError {
 pub fn call(
     directory: &Path,
     command: Command,
-    progress: impl FnMut(&str),
-) -> Result<Answer, CallError> {
-    call_with_details(directory, command, progress).map(|answer| answer.inner)
-}
-
-/// Like [`call`], and also returns the details of a status.
-pub(crate) fn call_with_details(
-    directory: &Path,
-    command: Command,
     mut progress: impl FnMut(&str),
-) -> Result<WithDetails<Answer>, CallError> {
+) -> Result<Answer, CallError> {
     let path = directory.join(socket::FILE_NAME);
     let failed = |source: io::Error| io_error(directory, &path, source);
     let mut stream = socket::connect(directory).map_err(failed)?;
@@ -79,27 +70,11 @@ pub(crate) fn call_with_details(
         if read == 0 || line.last() != Some(&b'\n') {
             return Err(CallError::Ended);
         }
-        let WithDetails {
-            inner,
-            zones,
-            flushes,
-            memory,
-            delays,
-            cluster_version,
-        } = serde_json::from_slice(&line)
-            .map_err(|error| CallError::Protocol(error.to_string()))?;
-        match inner {
+        match serde_json::from_slice(&line)
+            .map_err(|error| CallError::Protocol(error.to_string()))?
+        {
             Line::Progress { text } => progress(&text),
-            Line::Done { answer } => {
-                return Ok(WithDetails {
-                    inner: answer,
-                    zones,
-                    flushes,
-                    memory,
-                    delays,
-                    cluster_version,
-                });
-            }
+            Line::Done { answer } => return Ok(answer),
             Line::Failed { error } => return Err(CallError::Failed(error)),
         }
     }

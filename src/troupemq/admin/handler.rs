@@ -1,6 +1,6 @@
 //! The `Handler` trait, which `broker` implements, and progress reporting for commands.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
@@ -10,7 +10,6 @@ use tokio::sync::mpsc;
 use super::protocol::{Answer, Command, TEXT_BYTES_MAX};
 use super::report::StatusReport;
 use troupemq_http::rest::LocalApi;
-use troupemq_http::rest::model::{Delays, Flushes, MemoryReport};
 
 /// The result of a command: a message for the operator, or an error that says what to do.
 pub type Outcome = Result<String, String>;
@@ -19,26 +18,6 @@ pub type Outcome = Result<String, String>;
 pub trait Handler: Send + Sync + 'static {
     /// Must return quickly, without blocking.
     fn status(&self) -> StatusReport;
-    /// The zone of each member that has one, by the member's name. Part of the status.
-    fn zones(&self) -> BTreeMap<String, String> {
-        BTreeMap::new()
-    }
-    /// Likewise for the flush times.
-    fn flushes(&self) -> BTreeMap<String, Flushes> {
-        BTreeMap::new()
-    }
-    /// Likewise for the cluster version.
-    fn cluster_version(&self) -> Option<u16> {
-        None
-    }
-    /// Likewise for the memory.
-    fn memory(&self) -> BTreeMap<String, MemoryReport> {
-        BTreeMap::new()
-    }
-    /// Likewise for the CPU throttling and the round trips.
-    fn delays(&self) -> BTreeMap<String, Delays> {
-        BTreeMap::new()
-    }
     /// Takes the connections that begin with an HTTP request. `None` while the node starts.
     fn api(&self) -> Option<&LocalApi> {
         None

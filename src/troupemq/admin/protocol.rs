@@ -1,11 +1,8 @@
 //! The wire format: one JSON line as the request, and JSON lines as the response.
 
-use std::collections::BTreeMap;
-
 use serde::{Deserialize, Serialize};
 
 use super::report::StatusReport;
-use troupemq_http::rest::model::{Delays, Flushes, MemoryReport};
 
 /// The protocol version. Client and node are usually the same binary, but may be different
 /// releases.
@@ -64,7 +61,7 @@ pub enum Command {
 }
 
 /// One line of the response. The last line is `Done` or `Failed`.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "kebab-case")]
 pub enum Line {
     Progress {
@@ -80,42 +77,8 @@ pub enum Line {
     },
 }
 
-/// A [`Line`] or an [`Answer`], with the details that a [`StatusReport`] has no field for.
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct WithDetails<T> {
-    #[serde(flatten)]
-    pub(crate) inner: T,
-    /// The zone of each member that has one, by the member's name. Empty unless this is a status.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub(crate) zones: BTreeMap<String, String>,
-    /// Likewise for the flush times.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub(crate) flushes: BTreeMap<String, Flushes>,
-    /// Likewise for the memory.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub(crate) memory: BTreeMap<String, MemoryReport>,
-    /// Likewise for the CPU throttling and the round trips.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub(crate) delays: BTreeMap<String, Delays>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) cluster_version: Option<u16>,
-}
-
-impl<T> From<T> for WithDetails<T> {
-    fn from(inner: T) -> Self {
-        Self {
-            inner,
-            zones: BTreeMap::new(),
-            flushes: BTreeMap::new(),
-            memory: BTreeMap::new(),
-            delays: BTreeMap::new(),
-            cluster_version: None,
-        }
-    }
-}
-
 /// The result of a successful command.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Answer {
     Text(String),

@@ -13,7 +13,7 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use super::handler::{self, Handler, Progress};
-use super::protocol::{Command, Line, REQUEST_BYTES_MAX, Request, VERSION, WithDetails};
+use super::protocol::{Line, REQUEST_BYTES_MAX, Request, VERSION};
 use super::socket;
 
 /// Maximum concurrent connections. Further ones wait to be accepted.
@@ -106,17 +106,6 @@ async fn answer(stream: UnixStream, handler: Arc<dyn Handler>) -> io::Result<()>
         Ok(request) => request.command,
         Err(error) => return send(&mut write, &Line::Failed { error }).await,
     };
-    let (zones, flushes, memory, delays, cluster_version) = if command == Command::Status {
-        (
-            handler.zones(),
-            handler.flushes(),
-            handler.memory(),
-            handler.delays(),
-            handler.cluster_version(),
-        )
-    } else {
-        Default::default()
-    };
     let (progress, mut progress_lines) = Progress::new();
     // A separate task, so that a client disconnect does not cancel the command.
     let running =
@@ -131,18 +120,7 @@ async fn answer(stream: UnixStream, handler: Arc<dyn Handler>) -> io::Result<()>
             error: format!("the command was aborted ({error}); see the node's log"),
         },
     };
-    send(
-        &mut write,
-        &WithDetails {
-            inner: last,
-            zones,
-            flushes,
-            memory,
-            delays,
-            cluster_version,
-        },
-    )
-    .await
+    send(&mut write, &last).await
 }
 
 fn parse_request(line: &[u8]) -> Result<Request, String> {

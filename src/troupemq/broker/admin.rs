@@ -1,6 +1,5 @@
 //! The node's implementation of the admin commands.
 
-use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
@@ -19,7 +18,7 @@ use crate::admin::{Command, Handler, Outcome, Progress, listing};
 use crate::cluster::{Cluster, Loss, MemberStatus, RemoveError, node_id};
 use troupemq_http::admin::{Admin, BanTarget};
 use troupemq_http::rest::LocalApi;
-use troupemq_http::rest::model::{Delays, Flushes, MemoryReport, Timestamp};
+use troupemq_http::rest::model::{MemoryReport, Timestamp};
 
 use super::POLL;
 use super::health::NodeHealth;
@@ -154,27 +153,9 @@ impl Handler for NodeAdmin {
                 .chain(flush_times::warnings(&self.node))
                 .chain(MemoryReport::warning(&self.node))
                 .collect(),
+            ..StatusReport::default()
         }
-    }
-
-    fn zones(&self) -> BTreeMap<String, String> {
-        self.cluster.zones()
-    }
-
-    fn flushes(&self) -> BTreeMap<String, Flushes> {
-        Flushes::by_member(&self.node)
-    }
-
-    fn delays(&self) -> BTreeMap<String, Delays> {
-        Delays::by_member(&self.node)
-    }
-
-    fn memory(&self) -> BTreeMap<String, MemoryReport> {
-        MemoryReport::by_member(&self.node)
-    }
-
-    fn cluster_version(&self) -> Option<u16> {
-        Some(self.cluster.cluster_version())
+        .completed(&self.node)
     }
 
     fn api(&self) -> Option<&LocalApi> {

@@ -59,12 +59,12 @@ pub struct AuditEntry {
 
 /// An entry of the audit log.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
-pub(crate) struct AuditRecord {
+pub struct AuditRecord {
     #[serde(flatten)]
-    pub(crate) entry: AuditEntry,
+    pub entry: AuditEntry,
     /// The user's identifier at the provider of single sign-on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) sub: Option<String>,
+    pub sub: Option<String>,
 }
 
 impl From<AuditEntry> for AuditRecord {
@@ -74,12 +74,12 @@ impl From<AuditEntry> for AuditRecord {
 }
 
 /// An entry of the audit log, with its description.
-#[derive(Debug, Serialize, ToSchema)]
-pub(crate) struct AuditItem {
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct AuditItem {
     #[serde(flatten)]
-    pub(crate) record: AuditRecord,
+    pub record: AuditRecord,
     /// What the user did, in parts. Those at odd positions are names.
-    pub(crate) action: Vec<String>,
+    pub action: Vec<String>,
 }
 
 /// What the console's login page offers.

@@ -33,31 +33,16 @@ pub struct ClientItem {
     pub message_queue_size: Option<usize>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub subscription_count: Option<usize>,
-}
-
-/// Both fields are absent for a client without a mount point.
-#[derive(Debug, Default, Serialize, ToSchema)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct Tenancy {
-    /// The prefix of the client's topics.
+    /// The prefix of the client's topics. Absent without a mount point, like `clientId`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) mount_point: Option<String>,
+    pub mount_point: Option<String>,
     /// The id that the client itself uses. Paths take `id`, which is `mount:<prefix>#<client id>` unless the listener shares
     /// client ids.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) client_id: Option<String>,
-}
-
-// The released `ClientItem` cannot gain a field.
-#[derive(Debug, Serialize, ToSchema)]
-pub(crate) struct ListedClient {
-    #[serde(flatten)]
-    pub(crate) client: ClientItem,
-    #[serde(flatten)]
-    pub(crate) tenancy: Tenancy,
+    pub client_id: Option<String>,
     /// With `findings=true`, the kinds of its present findings and of those of the last hour.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(crate) findings: Vec<FindingKind>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub findings: Vec<FindingKind>,
 }
 
 /// The lengths of the lists without a search.
@@ -74,32 +59,32 @@ pub(crate) struct ListTotals {
     pub(crate) users: Option<usize>,
 }
 
-#[derive(Debug, Default, Serialize, ToSchema)]
+#[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct AbandonedSessions {
+pub struct AbandonedSessions {
     /// The first sessions by client id, up to `limit`.
-    pub(crate) items: Vec<AbandonedSession>,
+    pub items: Vec<AbandonedSession>,
     /// All sessions that match, or that were deleted.
-    pub(crate) total: usize,
+    pub total: usize,
     /// The messages in their queues.
-    pub(crate) messages: usize,
+    pub messages: usize,
     /// True if nothing was changed.
-    pub(crate) dry_run: bool,
+    pub dry_run: bool,
     /// Sessions that are not counted as deleted, because their clients connected during the request.
-    pub(crate) reconnected: usize,
+    pub reconnected: usize,
     /// Sessions that are left out, because the time of their disconnect is unknown. `offlineSeconds=0` includes them.
-    pub(crate) undated: usize,
+    pub undated: usize,
 }
 
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct AbandonedSession {
-    pub(crate) client_id: String,
+pub struct AbandonedSession {
+    pub client_id: String,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) username: Option<String>,
+    pub username: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) disconnected_at: Option<Timestamp>,
-    pub(crate) message_queue_size: usize,
+    pub disconnected_at: Option<Timestamp>,
+    pub message_queue_size: usize,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
@@ -107,45 +92,18 @@ pub struct ClientResponse {
     pub client: ClientDetails,
 }
 
-// The released `ClientResponse` and `ClientDetails` cannot gain a field.
-#[derive(Debug, Serialize, ToSchema)]
-#[schema(as = ClientResponse)]
-pub(crate) struct ClientStatusResponse {
-    pub(crate) client: ClientStatus,
-}
-
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct ClientStatus {
-    #[serde(flatten)]
-    pub(crate) details: ClientDetails,
-    #[serde(flatten)]
-    pub(crate) tenancy: Tenancy,
-    /// True while publishers wait for room in the client's queue, or in that of one of its shared subscriptions.
-    /// Otherwise absent.
+pub struct LastConnection {
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) holding_publishers: Option<bool>,
-    /// Present while its queue has reached its limit, and takes messages only because of its grace period.
-    /// From this time it drops or refuses them, unless the client catches up.
+    pub username: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) grace_ends_at: Option<Timestamp>,
-    /// Present while the client is offline.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) last_connection: Option<LastConnection>,
-}
-
-#[derive(Debug, Serialize, ToSchema)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct LastConnection {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) username: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) source_ip: Option<String>,
-    pub(crate) mqtt_version: &'static str,
-    pub(crate) connected_at: Timestamp,
+    pub source_ip: Option<String>,
+    pub mqtt_version: String,
+    pub connected_at: Timestamp,
     /// It can be unknown for a session from a backup or from an older release.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) disconnected_at: Option<Timestamp>,
+    pub disconnected_at: Option<Timestamp>,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
@@ -164,6 +122,24 @@ pub struct ClientDetails {
     pub restrictions: Option<Restrictions>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub connection: Option<ConnectionDetails>,
+    /// The prefix of the client's topics. Absent without a mount point, like `clientId`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub mount_point: Option<String>,
+    /// The id that the client itself uses. Paths take `id`, which is `mount:<prefix>#<client id>` unless the listener shares
+    /// client ids.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub client_id: Option<String>,
+    /// True while publishers wait for room in the client's queue, or in that of one of its shared subscriptions.
+    /// Otherwise absent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub holding_publishers: Option<bool>,
+    /// Present while its queue has reached its limit, and takes messages only because of its grace period.
+    /// From this time it drops or refuses them, unless the client catches up.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub grace_ends_at: Option<Timestamp>,
+    /// Present while the client is offline.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_connection: Option<LastConnection>,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
@@ -299,13 +275,13 @@ pub struct Subscription {
 }
 
 /// A subscription in the list of all clients' subscriptions.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct ClientSubscription {
-    pub(crate) client_id: String,
-    pub(crate) connected: bool,
+pub struct ClientSubscription {
+    pub client_id: String,
+    pub connected: bool,
     #[serde(flatten)]
-    pub(crate) subscription: Subscription,
+    pub subscription: Subscription,
 }
 
 impl Subscription {
@@ -345,6 +321,10 @@ pub struct SharedSubscription {
     /// The first 1,000 members by client id. Absent in lists.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub members: Option<Vec<SharedMember>>,
+    /// Present while its queue has reached its limit, and takes messages only because of its grace period.
+    /// From this time it drops or refuses them, unless the members catch up.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub grace_ends_at: Option<Timestamp>,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
@@ -361,25 +341,6 @@ pub struct SharedMember {
 #[serde(rename_all = "camelCase")]
 pub struct SharedSubscriptionResponse {
     pub shared_subscription: SharedSubscription,
-}
-
-// The released `SharedSubscriptionResponse` and `SharedSubscription` cannot gain a field.
-#[derive(Debug, Serialize, ToSchema)]
-#[serde(rename_all = "camelCase")]
-#[schema(as = SharedSubscriptionResponse)]
-pub(crate) struct SharedStatusResponse {
-    pub(crate) shared_subscription: SharedStatus,
-}
-
-#[derive(Debug, Serialize, ToSchema)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct SharedStatus {
-    #[serde(flatten)]
-    pub(crate) subscription: SharedSubscription,
-    /// Present while its queue has reached its limit, and takes messages only because of its grace period.
-    /// From this time it drops or refuses them, unless the members catch up.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) grace_ends_at: Option<Timestamp>,
 }
 
 /// Set either `clientId` or `address`.

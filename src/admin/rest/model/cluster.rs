@@ -4,7 +4,8 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use troupemq_cluster::Quorum;
+use serde_json::{Value, json};
+use troupemq_cluster::{Cluster, Quorum};
 use troupemq_server::actor::context::ServerContext;
 use troupemq_server::actor::control::flush_times;
 use utoipa::ToSchema;
@@ -12,7 +13,7 @@ use utoipa::ToSchema;
 use super::MemoryReport;
 
 /// The cluster as one node sees it.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct StatusReport {
     /// Name of the responding node.
@@ -29,6 +30,19 @@ pub struct StatusReport {
     pub groups: Vec<GroupReport>,
     /// Warnings for the operator, such as settings that differ between nodes.
     pub warnings: Vec<String>,
+    /// Null if no voters are known.
+    pub quorum: Option<QuorumReport>,
+    /// The zone of each member that has one, by the member's name.
+    pub zones: BTreeMap<String, String>,
+    /// By the member's name. It lacks members that are unreachable or store nothing on disk.
+    pub flushes: BTreeMap<String, Flushes>,
+    /// By the member's name. It lacks members that are unreachable.
+    pub memory: BTreeMap<String, MemoryReport>,
+    /// By the member's name. It lacks the same members as `memory`.
+    pub delays: BTreeMap<String, Delays>,
+    /// The version of the data formats and features that the cluster uses.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cluster_version: Option<u16>,
 }
 
 /// A condition that the node is waiting for.
@@ -83,8 +97,36 @@ pub struct GroupReport {
 }
 
 impl StatusReport {
-    /// The quorum of the group with the smallest margin. `None` if no voters are known.
-    pub fn quorum(&self) -> Option<Quorum> {
+    /// Fills in `quorum` and the fields after it. All nodes know those, so `node` can also complete
+    /// the report of a peer.
+    #[must_use]
+    pub fn completed(self, node: &ServerContext) -> Self {
+        Self {
+            quorum: self.weakest_quorum(),
+            zones: node.cluster().map(Cluster::zones).unwrap_or_default(),
+            flushes: Flushes::by_member(node),
+            memory: MemoryReport::by_member(node),
+            delays: Delays::by_member(node),
+            cluster_version: node.cluster().map(Cluster::cluster_version),
+            ..self
+        }
+    }
+
+    /// The response to a peer, without the fields of [`Self::completed`].
+    pub(crate) fn for_peer(&self) -> Value {
+        json!({
+            "node": self.node,
+            "version": self.version,
+            "cluster_id": self.cluster_id,
+            "ready": self.ready,
+            "waiting_for": self.waiting_for,
+            "members": self.members,
+            "groups": self.groups,
+            "warnings": self.warnings,
+        })
+    }
+
+    fn weakest_quorum(&self) -> Option<QuorumReport> {
         let is_reachable = |name: &str| {
             name == self.node
                 || self
@@ -92,19 +134,15 @@ impl StatusReport {
                     .iter()
                     .any(|member| member.name == name && member.connected)
         };
-        Quorum::weakest(
-            self.groups.iter().map(|group| group.voters.clone()),
-            is_reachable,
-        )
+        let voters = self.groups.iter().map(|group| group.voters.clone());
+        let quorum = Quorum::weakest(voters, is_reachable)?;
+        Some(QuorumReport {
+            voters: quorum.voters,
+            reachable: quorum.reachable,
+            margin: quorum.margin,
+            unreachable: quorum.unreachable,
+        })
     }
-}
-
-/// The cluster as one node sees it, with its quorum.
-#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
-pub struct ClusterResponse {
-    #[serde(flatten)]
-    pub report: StatusReport,
-    pub quorum: Option<QuorumReport>,
 }
 
 /// The quorum of the group with the smallest margin.
@@ -117,27 +155,7 @@ pub struct QuorumReport {
     pub unreachable: Vec<String>,
 }
 
-impl From<StatusReport> for ClusterResponse {
-    fn from(report: StatusReport) -> Self {
-        let quorum = report.quorum();
-        let quorum = quorum.map(
-            |Quorum {
-                 voters,
-                 reachable,
-                 margin,
-                 unreachable,
-                 ..
-             }| QuorumReport {
-                voters,
-                reachable,
-                margin,
-                unreachable,
-            },
-        );
-        Self { report, quorum }
-    }
-}
-
+/// A member with its load.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct NodeItem {
     #[serde(flatten)]
@@ -146,64 +164,10 @@ pub struct NodeItem {
     pub clients: u64,
     /// The groups that the node leads.
     pub leads: Vec<String>,
-}
-
-/// The cluster as one node sees it, with the members' zones, flush times, delays and memory.
-#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
-pub struct ClusterWithZones {
-    #[serde(flatten)]
-    pub cluster: ClusterResponse,
-    /// The zone of each member that has one, by the member's name.
-    #[serde(default)]
-    pub zones: BTreeMap<String, String>,
-    /// By the member's name. It lacks members that are unreachable, store nothing on disk or run an older release.
-    #[serde(default)]
-    pub flushes: BTreeMap<String, Flushes>,
-    /// By the member's name. It lacks members that are unreachable or run an older release.
-    #[serde(default)]
-    pub memory: BTreeMap<String, MemoryReport>,
-    /// By the member's name. It lacks the same members as `memory`.
-    #[serde(default)]
-    pub delays: BTreeMap<String, Delays>,
-    /// The version of the data formats and features that the cluster uses.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub cluster_version: Option<u16>,
-}
-
-impl ClusterWithZones {
-    pub fn new(report: StatusReport, zones: BTreeMap<String, String>) -> Self {
-        Self {
-            cluster: report.into(),
-            zones,
-            flushes: BTreeMap::new(),
-            memory: BTreeMap::new(),
-            delays: BTreeMap::new(),
-            cluster_version: None,
-        }
-    }
-
-    #[must_use]
-    pub fn with_flushes(self, flushes: BTreeMap<String, Flushes>) -> Self {
-        Self { flushes, ..self }
-    }
-
-    #[must_use]
-    pub fn with_memory(self, memory: BTreeMap<String, MemoryReport>) -> Self {
-        Self { memory, ..self }
-    }
-
-    #[must_use]
-    pub fn with_delays(self, delays: BTreeMap<String, Delays>) -> Self {
-        Self { delays, ..self }
-    }
-
-    #[must_use]
-    pub fn with_cluster_version(self, cluster_version: Option<u16>) -> Self {
-        Self {
-            cluster_version,
-            ..self
-        }
-    }
+    /// Null if the member has no zone.
+    pub zone: Option<String>,
+    /// Null if the member does not report them.
+    pub flushes: Option<Flushes>,
 }
 
 /// The flushes of a node's data volume in the last ten seconds.
@@ -260,21 +224,37 @@ impl Delays {
     }
 }
 
-/// A member with its zone and flush time.
-#[derive(Debug, Clone, Serialize, ToSchema)]
-pub(crate) struct NodeWithZone {
-    #[serde(flatten)]
-    pub(crate) node: NodeItem,
-    /// Null if the member has no zone.
-    pub(crate) zone: Option<String>,
-    /// Null if the member does not report them.
-    pub(crate) flushes: Option<Flushes>,
-}
-
 /// A cluster command that has finished.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub struct CommandResponse {
     pub message: String,
     /// The last progress lines.
     pub progress: Vec<String>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_report_between_nodes_keeps_its_keys() {
+        let sent = json!({
+            "node": "a", "version": "0.6.0", "cluster_id": "c", "ready": false,
+            "waiting_for": {"what": "a leader", "since_ms": 1, "for_ms": 2},
+            "members": [{
+                "name": "b", "address": "b:7000", "incarnation": 3, "alive": true,
+                "connected": false, "draining": false, "version": "0.6.0", "protocol": [9, 11],
+            }],
+            "groups": [{
+                "name": "meta", "leader": null, "term": 4, "voters": ["a", "b"], "learners": [],
+                "last_log_index": 5, "applied_index": 5, "lag": 0, "changing": false,
+            }],
+            "warnings": ["w"],
+        });
+        let report = StatusReport::deserialize(&sent).unwrap();
+        assert_eq!(report.for_peer(), sent);
+        let quorum = report.weakest_quorum().unwrap();
+        assert_eq!((quorum.voters, quorum.reachable, quorum.margin), (2, 1, -1));
+        assert_eq!(quorum.unreachable, ["b"]);
+    }
 }

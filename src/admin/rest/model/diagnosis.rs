@@ -1,5 +1,6 @@
 //! Why a client gets no messages, and what it may do.
 
+use std::borrow::Cow;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
@@ -7,77 +8,77 @@ use utoipa::ToSchema;
 
 use super::{QosName, RolePermission, Timestamp};
 
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Diagnosis {
+pub struct Diagnosis {
     /// Present conditions first, then past events, latest first. Empty for a healthy client.
-    pub(crate) findings: Vec<ClientFinding>,
-    pub(crate) connected: bool,
+    pub findings: Vec<ClientFinding>,
+    pub connected: bool,
     /// Whether the session has any subscription. It is missing without a session.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) subscribed: Option<bool>,
-    pub(crate) counters: ClientCounters,
-    pub(crate) permissions: ClientPermissions,
+    pub subscribed: Option<bool>,
+    pub counters: ClientCounters,
+    pub permissions: ClientPermissions,
     /// Of the certificate of the current connection.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) certificate_sha256: Option<String>,
+    pub certificate_sha256: Option<String>,
     /// The client ids whose findings were discarded to make room. If it is not 0, findings may be missing.
-    pub(crate) evicted_clients: u64,
+    pub evicted_clients: u64,
     /// Nodes that did not answer. Their findings are missing.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(crate) missing_nodes: Vec<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub missing_nodes: Vec<String>,
 }
 
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct FindingList {
+pub struct FindingList {
     /// The client with the latest finding comes first.
-    pub(crate) items: Vec<ClientWithFindings>,
+    pub items: Vec<ClientWithFindings>,
     /// The clients that match, whatever the `limit`.
-    pub(crate) total: usize,
+    pub total: usize,
     /// The numbers of all kinds, whatever the `kind`.
-    pub(crate) kinds: Vec<KindCount>,
+    pub kinds: Vec<KindCount>,
     /// There are too many findings to read them all, so `total` and `kinds` are lower bounds.
-    pub(crate) truncated: bool,
+    pub truncated: bool,
     /// The client ids whose findings were discarded to make room.
-    pub(crate) evicted_clients: u64,
-    /// Nodes that did not answer, or are not upgraded. Their findings are missing.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(crate) missing_nodes: Vec<String>,
+    pub evicted_clients: u64,
+    /// Nodes that did not answer. Their findings are missing.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub missing_nodes: Vec<String>,
 }
 
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct ClientWithFindings {
-    pub(crate) client_id: String,
+pub struct ClientWithFindings {
+    pub client_id: String,
     /// False if `clientId` stands for an id that is empty, a token, or longer than 256 bytes.
-    pub(crate) exact_id: bool,
-    pub(crate) connected: bool,
-    pub(crate) findings: Vec<ClientFinding>,
+    pub exact_id: bool,
+    pub connected: bool,
+    pub findings: Vec<ClientFinding>,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, ToSchema)]
-pub(crate) struct KindCount {
-    pub(crate) kind: FindingKind,
-    pub(crate) clients: usize,
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct KindCount {
+    pub kind: FindingKind,
+    pub clients: usize,
     /// The sum of their findings' counts.
-    pub(crate) count: u64,
+    pub count: u64,
 }
 
-#[derive(Debug, Clone, Serialize, ToSchema)]
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct ClientFinding {
-    pub(crate) kind: FindingKind,
+pub struct ClientFinding {
+    pub kind: FindingKind,
     /// How often it happened. For a present condition, the messages or subscriptions that it concerns.
-    pub(crate) count: u64,
-    pub(crate) last_at: Timestamp,
-    pub(crate) detail: String,
-    pub(crate) remedy: &'static str,
+    pub count: u64,
+    pub last_at: Timestamp,
+    pub detail: String,
+    pub remedy: Cow<'static, str>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum FindingKind {
+pub enum FindingKind {
     RefusedConnect,
     Banned,
     DeniedSubscribe,
@@ -107,32 +108,32 @@ impl fmt::Display for FindingKind {
 /// Of the current connection. They are 0 without one.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct ClientCounters {
+pub struct ClientCounters {
     /// Messages from the client.
-    pub(crate) received: u64,
+    pub received: u64,
     /// Messages to the client.
-    pub(crate) sent: u64,
+    pub sent: u64,
     /// Sent messages that it has not acknowledged.
-    pub(crate) in_flight: usize,
+    pub in_flight: usize,
     /// The limit of those: its Receive Maximum, or the broker's.
-    pub(crate) max_in_flight: usize,
-    pub(crate) last_packet_at: Option<Timestamp>,
+    pub max_in_flight: usize,
+    pub last_packet_at: Option<Timestamp>,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
-pub(crate) struct ClientPermissions {
+pub struct ClientPermissions {
     /// Where they come from, in a sentence.
-    pub(crate) detail: String,
+    pub detail: String,
     /// The first 200 permissions of its roles.
-    pub(crate) rules: Vec<PermissionRule>,
+    pub rules: Vec<PermissionRule>,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
-pub(crate) struct PermissionRule {
+pub struct PermissionRule {
     /// Empty for a permission of a token or of the HTTP service.
-    pub(crate) role: String,
+    pub role: String,
     #[serde(flatten)]
-    pub(crate) permission: RolePermission,
+    pub permission: RolePermission,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
@@ -163,32 +164,29 @@ pub(crate) enum CheckedActivity {
 
 #[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct CheckResponse {
+pub struct CheckResponse {
     /// `Would receive it`, `Would not receive it`, `May publish it`, `May not publish it` or `Not known`.
-    #[serde(default)]
-    pub(crate) answer: String,
+    pub answer: String,
     /// The answer for a program. Null if it is not known.
-    pub(crate) succeeds: Option<bool>,
+    pub succeeds: Option<bool>,
     /// The reasons for the answer.
-    #[serde(default)]
-    pub(crate) explanation: String,
+    pub explanation: String,
     /// False also if the permissions are not known.
-    pub(crate) allowed: bool,
+    pub allowed: bool,
     /// Whether the permissions are known.
-    pub(crate) known: bool,
-    #[serde(default)]
-    pub(crate) source: DecisionSource,
+    pub known: bool,
+    pub source: DecisionSource,
     /// The permission that allows it.
-    pub(crate) rule: Option<PermissionRule>,
-    pub(crate) detail: String,
+    pub rule: Option<PermissionRule>,
+    pub detail: String,
     /// The first 100 filters of the client's session that match the topic.
-    pub(crate) matching_subscriptions: Vec<String>,
+    pub matching_subscriptions: Vec<String>,
 }
 
 /// What decides: the client's own permissions, or the authorization service.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
-pub(crate) enum DecisionSource {
+pub enum DecisionSource {
     #[default]
     Permissions,
     Service,

@@ -40,7 +40,7 @@ pub struct LogLevel {
 }
 
 /// A connector, as the node that runs it reports it. The counters are those of all reachable nodes
-/// since they started.
+/// since they started, and the configuration is that of the node that answers.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Connector {
@@ -66,4 +66,25 @@ pub struct Connector {
     pub rejected: u64,
     /// Failed attempts.
     pub failures: u64,
+    /// The other system, without secrets.
+    pub destination: Option<String>,
+    /// The topic filters of the messages that it sends.
+    pub topics: Vec<String>,
+    /// Whether it keeps dead letters.
+    pub can_replay: bool,
+    /// Null if it keeps no dead letters in the broker.
+    pub dead_letters: Option<u64>,
+}
+
+/// The result of one request to replay dead letters.
+#[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ReplayResult {
+    pub replayed: u64,
+    /// These remain dead letters.
+    pub refused: u64,
+    /// Why one of them was refused.
+    pub last_error: Option<String>,
+    /// Null if all dead letters were tried.
+    pub cursor: Option<String>,
 }

@@ -20,14 +20,14 @@ pub use access::*;
 pub use channel::*;
 pub use client::*;
 pub use cluster::*;
-pub(crate) use diagnosis::*;
+pub use diagnosis::*;
 pub use escape::*;
 pub use management::*;
 pub use memory::MemoryReport;
 pub use message::*;
 pub use timestamp::Timestamp;
 pub use trace::*;
-pub(crate) use users::*;
+pub use users::*;
 
 /// One page of a list.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]

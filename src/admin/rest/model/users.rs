@@ -1,5 +1,6 @@
 //! Built-in users, roles and revoked certificates.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt;
 
@@ -9,32 +10,32 @@ use utoipa::ToSchema;
 
 use super::Timestamp;
 
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct User {
-    pub(crate) name: String,
-    pub(crate) roles: Vec<String>,
-    pub(crate) enabled: bool,
+pub struct User {
+    pub name: String,
+    pub roles: Vec<String>,
+    pub enabled: bool,
     /// How it can prove its password: `PLAIN`, `SCRAM-SHA-256` and `SCRAM-SHA-512`. Empty without a password.
-    pub(crate) mechanisms: Vec<&'static str>,
+    pub mechanisms: Vec<Cow<'static, str>>,
     /// The client ids that it may connect with. Absent if it may use any.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(crate) client_ids: Vec<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub client_ids: Vec<String>,
     /// The values of `${{attr.NAME}}` in a mount point and in requests to the authorization service.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub(crate) attributes: BTreeMap<String, String>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub attributes: BTreeMap<String, String>,
     /// After it was added: what probably does not do what was meant.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(crate) warnings: Vec<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
     /// Only in the response to `generatePassword`. It cannot be shown again.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
-    pub(crate) generated_password: Option<GeneratedPassword>,
+    pub generated_password: Option<GeneratedPassword>,
 }
 
 /// A password that the broker has generated. `Debug` does not show it.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct GeneratedPassword(pub(crate) String);
+pub struct GeneratedPassword(pub String);
 
 impl fmt::Debug for GeneratedPassword {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -42,11 +43,11 @@ impl fmt::Debug for GeneratedPassword {
     }
 }
 
-#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
-pub(crate) struct GeneratedLogin {
-    pub(crate) name: String,
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct GeneratedLogin {
+    pub name: String,
     #[schema(value_type = String)]
-    pub(crate) password: GeneratedPassword,
+    pub password: GeneratedPassword,
 }
 
 /// A field that is absent keeps its value. A new user is enabled, and has no roles.
@@ -87,28 +88,28 @@ pub(crate) struct UserRequest {
 /// As `<permission>` of File RBAC. A field that is absent allows everything.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub(crate) struct RolePermission {
+pub struct RolePermission {
     /// A topic filter. It may contain `${{username}}` and `${{clientid}}`.
-    pub(crate) topic: String,
+    pub topic: String,
     /// `ALL`, `PUBLISH` or `SUBSCRIBE`.
-    pub(crate) activity: Option<String>,
+    pub activity: Option<String>,
     /// `ALL`, `ZERO`, `ONE`, `TWO`, `ZERO_ONE`, `ZERO_TWO` or `ONE_TWO`.
-    pub(crate) qos: Option<String>,
+    pub qos: Option<String>,
     /// `ALL`, `RETAINED` or `NOT_RETAINED`.
-    pub(crate) retain: Option<String>,
+    pub retain: Option<String>,
     /// `ALL`, `SHARED` or `NOT_SHARED`.
-    pub(crate) shared_subscription: Option<String>,
+    pub shared_subscription: Option<String>,
     /// A share name, or `#` for any.
-    pub(crate) shared_group: Option<String>,
+    pub shared_group: Option<String>,
 }
 
-#[derive(Debug, Serialize, ToSchema)]
-pub(crate) struct UserRole {
-    pub(crate) id: String,
-    pub(crate) permissions: Vec<RolePermission>,
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct UserRole {
+    pub id: String,
+    pub permissions: Vec<RolePermission>,
     /// After a change: the permissions that probably do not do what was meant.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(crate) warnings: Vec<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 #[derive(Debug, Deserialize, ToSchema)]
@@ -124,13 +125,13 @@ pub(crate) struct RoleRequest {
 /// Its JSON is also the text of its record, and so a data format.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct RevokedCertificate {
+pub struct RevokedCertificate {
     /// The SHA-256 of the certificate in DER, as 64 hexadecimal digits.
-    pub(crate) sha256: String,
-    pub(crate) revoked_at: Timestamp,
-    pub(crate) revoked_by: String,
+    pub sha256: String,
+    pub revoked_at: Timestamp,
+    pub revoked_by: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) note: Option<String>,
+    pub note: Option<String>,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]

@@ -4,16 +4,15 @@
 use actix_web::web::{Data, Json, Path};
 use actix_web::{HttpRequest, HttpResponse, delete, get, post};
 use serde::Deserialize;
-use troupemq_core::replica::QueueOwner;
 use troupemq_server::actor::auth::authorizer::Selector;
 use utoipa::IntoParams;
 
 use super::paging::{After, LIMIT_MAX, Limit, page, within};
 use super::{Answer, module, no_content};
 use crate::rest::model::{
-    CheckRequest, CheckResponse, ClientStatus, ClientStatusResponse, ClientSubscription,
+    CheckRequest, CheckResponse, ClientItem, ClientResponse, ClientSubscription,
     ConnectionResponse, ConnectionState, Diagnosis, FindingKind, FindingList, Links, ListTotals,
-    ListedClient, NewSubscription, Page, Reauthorized, Subscription,
+    NewSubscription, Page, Reauthorized, Subscription,
 };
 use crate::rest::{ApiError, Body, Caller, Module, Params};
 use crate::service::{Admin, ClientSearch, FindingSearch, Listing, parse_network};
@@ -127,7 +126,7 @@ struct CacheQuery {
 #[utoipa::path(
     tag = "Clients",
     params(ClientQuery, After),
-    responses((status = 200, description = "A page.", body = Page<ListedClient>))
+    responses((status = 200, description = "A page.", body = Page<ClientItem>))
 )]
 #[get("/api/v1/mqtt/clients")]
 async fn list_clients(
@@ -135,7 +134,7 @@ async fn list_clients(
     admin: Data<Admin>,
     query: Params<ClientQuery>,
     after: Params<After>,
-) -> Answer<Page<ListedClient>> {
+) -> Answer<Page<ClientItem>> {
     let ClientQuery {
         limit,
         client_id,
@@ -179,11 +178,11 @@ async fn list_clients(
         topic,
         connected,
         node,
+        mount_point,
     };
     let Listing { mut items, next } = admin
-        .list_clients(
+        .clients(
             &search,
-            mount_point.as_deref(),
             after.get()?.as_ref(),
             limit,
             details.unwrap_or(false),
@@ -226,26 +225,11 @@ async fn list_findings(
 }
 
 /// Show a client
-#[utoipa::path(tag = "Clients", responses((status = 200, description = "The client, without its password.", body = ClientStatusResponse)))]
+#[utoipa::path(tag = "Clients", responses((status = 200, description = "The client, without its password.", body = ClientResponse)))]
 #[get("/api/v1/mqtt/clients/{clientId}")]
-async fn get_client(admin: Data<Admin>, id: Path<String>) -> Answer<ClientStatusResponse> {
-    let details = admin.client(&id).await?;
-    let holding_publishers =
-        (details.connected && admin.is_holding_publishers(&id).await).then_some(true);
-    let last_connection = if details.connected {
-        None
-    } else {
-        admin.last_connection(&id)?
-    };
-    Ok(Json(ClientStatusResponse {
-        client: ClientStatus {
-            details,
-            tenancy: admin.tenancy(&id),
-            holding_publishers,
-            grace_ends_at: admin.grace_end(&QueueOwner::Session(id.as_str().into())),
-            last_connection,
-        },
-    }))
+async fn get_client(admin: Data<Admin>, id: Path<String>) -> Answer<ClientResponse> {
+    let client = admin.client(&id).await?;
+    Ok(Json(ClientResponse { client }))
 }
 
 /// Delete a client's session

@@ -7,9 +7,7 @@ use serde::Deserialize;
 use utoipa::{IntoParams, IntoResponses};
 
 use super::{Answer, module};
-use crate::rest::model::{
-    ClusterWithZones, CommandResponse, Delays, MemoryReport, NodeItem, NodeWithZone, Page,
-};
+use crate::rest::model::{CommandResponse, NodeItem, Page, StatusReport};
 use crate::rest::{ApiError, Module, Params};
 use crate::service::{Admin, ClusterCommand};
 
@@ -85,33 +83,20 @@ struct TransferQuery {
     tag = "Cluster",
     params(NodeQuery),
     responses(
-        (status = 200, description = "One node's view.", body = ClusterWithZones),
+        (status = 200, description = "One node's view.", body = StatusReport),
         (status = 404, description = "There is no such node.")
     )
 )]
 #[get("/api/v1/cluster")]
-async fn get_cluster(admin: Data<Admin>, query: Params<NodeQuery>) -> Answer<ClusterWithZones> {
-    Ok(Json(
-        ClusterWithZones::new(admin.status_of(query.node.as_deref()).await?, admin.zones())
-            .with_flushes(admin.flushes())
-            .with_memory(MemoryReport::by_member(admin.node()))
-            .with_delays(Delays::by_member(admin.node()))
-            .with_cluster_version(Some(admin.cluster_version())),
-    ))
+async fn get_cluster(admin: Data<Admin>, query: Params<NodeQuery>) -> Answer<StatusReport> {
+    admin.status_of(query.node.as_deref()).await.map(Json)
 }
 
 /// List the members with their clients and leaderships
-#[utoipa::path(tag = "Cluster", responses((status = 200, description = "Ordered by name.", body = Page<NodeWithZone>)))]
+#[utoipa::path(tag = "Cluster", responses((status = 200, description = "Ordered by name.", body = Page<NodeItem>)))]
 #[get("/api/v1/cluster/nodes")]
-async fn list_nodes(admin: Data<Admin>) -> Json<Page<NodeWithZone>> {
-    let mut zones = admin.zones();
-    let mut flushes = admin.flushes();
-    let with_zone = |node: NodeItem| NodeWithZone {
-        zone: zones.remove(&node.member.name),
-        flushes: flushes.remove(&node.member.name),
-        node,
-    };
-    Json(Page::of(admin.nodes().into_iter().map(with_zone).collect()))
+async fn list_nodes(admin: Data<Admin>) -> Json<Page<NodeItem>> {
+    Json(Page::of(admin.nodes()))
 }
 
 /// The responses of every command.

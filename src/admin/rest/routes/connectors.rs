@@ -2,13 +2,13 @@
 
 use actix_web::web::{Data, Json, Path};
 use actix_web::{HttpRequest, delete, get, post};
-use serde::{Deserialize, Serialize};
-use utoipa::{IntoParams, ToSchema};
+use serde::Deserialize;
+use utoipa::IntoParams;
 
 use super::paging::{After, Limit, Preview, page};
 use super::queues::{PeekQuery, removed};
 use super::{Answer, module};
-use crate::rest::model::{Connector, MessageView, Page, Removed};
+use crate::rest::model::{Connector, MessageView, Page, Removed, ReplayResult};
 use crate::rest::{Caller, Module, Params};
 use crate::service::Admin;
 
@@ -23,22 +23,6 @@ pub(super) fn routes() -> Module {
     )
 }
 
-/// A connector's status, and its configuration on the node that answers.
-#[derive(Serialize, ToSchema)]
-#[serde(rename_all = "camelCase")]
-struct DescribedConnector {
-    #[serde(flatten)]
-    status: Connector,
-    /// The other system, without secrets.
-    destination: Option<String>,
-    /// The topic filters of the messages that it sends.
-    topics: Vec<String>,
-    /// Whether it keeps dead letters.
-    can_replay: bool,
-    /// Null if it keeps no dead letters in the broker.
-    dead_letters: Option<u64>,
-}
-
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 struct ReplayQuery {
@@ -46,39 +30,13 @@ struct ReplayQuery {
     cursor: Option<u64>,
 }
 
-/// The result of one request to replay dead letters.
-#[derive(Serialize, ToSchema)]
-#[serde(rename_all = "camelCase")]
-struct ReplayResult {
-    replayed: u64,
-    /// These remain dead letters.
-    refused: u64,
-    /// Why one of them was refused.
-    last_error: Option<String>,
-    /// Null if all dead letters were tried.
-    cursor: Option<String>,
-}
-
 /// List connectors
-#[utoipa::path(tag = "Connectors", responses((status = 200, description = "Ordered by name.", body = Page<DescribedConnector>)))]
+#[utoipa::path(tag = "Connectors", responses((status = 200, description = "Ordered by name.", body = Page<Connector>)))]
 #[get("/api/v1/connectors")]
-async fn list_connectors(admin: Data<Admin>) -> Json<Page<DescribedConnector>> {
-    let dead_letters = admin.dead_letter_counts();
-    let describe = |status: Connector| {
-        let it = admin.describe_connector(&status.name).unwrap_or_default();
-        DescribedConnector {
-            dead_letters: dead_letters.get(&status.name).copied(),
-            status,
-            destination: it.destination,
-            topics: it.topics,
-            can_replay: it.dead_letters.is_some(),
-        }
-    };
-    let connectors: Vec<DescribedConnector> =
-        admin.connectors().await.into_iter().map(describe).collect();
+async fn list_connectors(admin: Data<Admin>) -> Json<Page<Connector>> {
     Json(Page {
         missing_nodes: admin.unreachable_nodes(),
-        ..Page::of(connectors)
+        ..Page::of(admin.connectors().await)
     })
 }
 

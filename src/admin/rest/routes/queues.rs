@@ -2,16 +2,15 @@
 
 use actix_web::web::{Data, Json, Path};
 use actix_web::{HttpRequest, delete, get};
-use troupemq_core::replica;
 use troupemq_mqtt::GroupId;
 
 use super::paging::{After, Limit, Preview, page};
 use super::{Answer, module};
 use crate::rest::model::{
-    ListedQueue, MessageView, Page, Removed, SharedStatus, SharedStatusResponse, SharedSubscription,
+    ListedQueue, MessageView, Page, Removed, SharedSubscription, SharedSubscriptionResponse,
 };
 use crate::rest::{ApiError, Caller, Module, Params};
-use crate::service::{Admin, Listing, QueueOwner, group_id};
+use crate::service::{Admin, QueueOwner, group_id};
 
 pub(super) fn routes() -> Module {
     module!(
@@ -79,7 +78,7 @@ async fn purge_client_queue(
 #[utoipa::path(
     tag = "Shared subscriptions",
     params(Limit, After),
-    responses((status = 200, description = "A page.", body = Page<SharedStatus>))
+    responses((status = 200, description = "A page.", body = Page<SharedSubscription>))
 )]
 #[get("/api/v1/mqtt/shared-subscriptions")]
 async fn list_shared(
@@ -87,13 +86,12 @@ async fn list_shared(
     admin: Data<Admin>,
     limit: Params<Limit>,
     after: Params<After>,
-) -> Answer<Page<SharedStatus>> {
+) -> Answer<Page<SharedSubscription>> {
     let limit = limit.get()?;
-    let Listing { items, next } = admin
+    let listing = admin
         .shared_subscriptions(after.get()?.as_ref(), limit)
         .await?;
-    let items = items.into_iter().map(|it| status(&admin, it)).collect();
-    Ok(page(&request, limit, Listing { items, next }))
+    Ok(page(&request, limit, listing))
 }
 
 /// Show a shared subscription and its members
@@ -101,22 +99,14 @@ async fn list_shared(
 /// Its id is `$share/<name>/<filter>`, URL-encoded.
 #[utoipa::path(
     tag = "Shared subscriptions",
-    responses((status = 200, description = "The subscription.", body = SharedStatusResponse))
+    responses((status = 200, description = "The subscription.", body = SharedSubscriptionResponse))
 )]
 #[get("/api/v1/mqtt/shared-subscriptions/{id}")]
-async fn get_shared(admin: Data<Admin>, id: Path<String>) -> Answer<SharedStatusResponse> {
+async fn get_shared(admin: Data<Admin>, id: Path<String>) -> Answer<SharedSubscriptionResponse> {
     let found = admin.shared_subscription(&group(&id)?).await?;
-    Ok(Json(SharedStatusResponse {
-        shared_subscription: status(&admin, found),
+    Ok(Json(SharedSubscriptionResponse {
+        shared_subscription: found,
     }))
-}
-
-fn status(admin: &Admin, subscription: SharedSubscription) -> SharedStatus {
-    let owner = group_id(&subscription.id).map(replica::QueueOwner::Group);
-    SharedStatus {
-        grace_ends_at: owner.and_then(|owner| admin.grace_end(&owner)),
-        subscription,
-    }
 }
 
 /// Show a shared subscription's queued messages

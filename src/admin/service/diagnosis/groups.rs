@@ -53,6 +53,6 @@ fn finding(state: &State, id: &GroupId) -> Option<ClientFinding> {
         detail: format!(
             "The queue of {name} has {messages} messages, and a limit of {limit}. {consequence}"
         ),
-        remedy: "Bring members of the shared subscription online, add members, or make them read faster.",
+        remedy: "Bring members of the shared subscription online, add members, or make them read faster.".into(),
     })
 }

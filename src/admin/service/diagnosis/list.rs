@@ -11,7 +11,7 @@ use troupemq_server::actor::findings::{self, Finding, Kind, Latest, ShownId};
 
 use super::text;
 use crate::rest::model::{
-    ClientFinding, ClientWithFindings, FindingKind, FindingList, KindCount, ListedClient, Timestamp,
+    ClientFinding, ClientItem, ClientWithFindings, FindingKind, FindingList, KindCount, Timestamp,
 };
 use crate::service::Admin;
 use crate::service::clients::is_internal;
@@ -193,7 +193,9 @@ impl Admin {
             && let Some(reason) =
                 addresses.find_map(|address| self.node.guard.ban_reason(id, address))
         {
-            (described.detail, described.remedy) = text::banned(&reason, finding.count);
+            let (detail, remedy) = text::banned(&reason, finding.count);
+            described.detail = detail;
+            described.remedy = remedy.into();
         }
         Some(described)
     }
@@ -224,11 +226,8 @@ impl Admin {
     }
 
     /// Sets the kinds of each client's findings, as far as the nodes answer in time.
-    pub(crate) async fn mark_findings(&self, clients: &mut [ListedClient]) {
-        let ids: Vec<ShownId> = clients
-            .iter()
-            .map(|it| ShownId::of(&it.client.id))
-            .collect();
+    pub(crate) async fn mark_findings(&self, clients: &mut [ClientItem]) {
+        let ids: Vec<ShownId> = clients.iter().map(|it| ShownId::of(&it.id)).collect();
         let request = Request::FindingKinds(ids.iter().map(|id| id.text.clone()).collect());
         let (all, survey) = tokio::join!(
             self.ask_all_within::<Vec<Vec<Kind>>>(&request, MARK_TIMEOUT),

@@ -212,7 +212,7 @@ impl Admin {
             count: refused.max(1),
             last_at: Timestamp::now(),
             detail,
-            remedy,
+            remedy: remedy.into(),
         })
     }
 

@@ -203,9 +203,13 @@ mod tests {
             (stored(), Some(false), Some(false), "Detail."),
             (stored(), None, None, "Detail."),
         ] {
-            // As a node of release 0.2.0 sends it.
-            let permission = json!({"allowed": allowed == Some(true), "known": allowed.is_some(), "detail": "Detail.", "matchingSubscriptions": []});
-            let response = complete(&request, &situation, from_value(permission).unwrap());
+            let permission = CheckResponse {
+                allowed: allowed == Some(true),
+                known: allowed.is_some(),
+                detail: "Detail.".to_owned(),
+                ..CheckResponse::default()
+            };
+            let response = complete(&request, &situation, permission);
             assert!(
                 response.succeeds == succeeds && response.explanation.contains(reason),
                 "{response:?}"

@@ -1,5 +1,6 @@
 //! Users.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 use std::sync::Arc;
@@ -295,6 +296,7 @@ fn view(name: &str, text: &str) -> User {
             .then_some("PLAIN")
             .into_iter()
             .chain(scram)
+            .map(Cow::Borrowed)
             .collect(),
         client_ids: client_ids.into_iter().map(str::to_owned).collect(),
         attributes: attributes

@@ -20,7 +20,7 @@ const NAMES_MAX: usize = 5;
 pub const TEXT_BYTES_MAX: usize = 256;
 
 /// One condition that needs an operator's attention.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Attention {
     pub kind: AttentionKind,
     /// The condition and its remedy in words.
@@ -29,7 +29,7 @@ pub struct Attention {
     pub names: Vec<String>,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 pub enum AttentionKind {
     ConnectorFailing,
@@ -62,7 +62,7 @@ pub struct Conditions {
     /// soon.
     pub expiring_files: Vec<String>,
     pub damage: Damage,
-    /// 100 is one core. It is here because the released `Reading` cannot gain a field.
+    /// 100 is one core.
     pub cpu_percent: Option<u64>,
 }
 

@@ -62,7 +62,7 @@ impl Rates {
     }
 }
 
-/// Connects per second. The released [`Rates`] cannot gain fields.
+/// Connects per second.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct ConnectRates {

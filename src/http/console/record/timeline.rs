@@ -17,7 +17,7 @@ pub const FAILOVERS_MAX: usize = 100;
 
 /// A failover and its outcome. An entry from before cluster version 9, or from a node
 /// without a majority, has no `id` and no outcome.
-#[derive(Debug, Clone, Serialize, ToSchema)]
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TimelineEntry {
     /// As `failover` on `$cluster-events`.

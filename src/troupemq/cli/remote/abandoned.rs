@@ -2,12 +2,11 @@
 
 use clap::Args;
 use reqwest::Method;
-use serde::Deserialize;
 
 use super::api::{Api, LONG, parse};
 use super::output::{self, or_dash, table, time};
 use super::{Error, period};
-use troupemq_http::rest::model::Timestamp;
+use troupemq_http::rest::model::{AbandonedSession, AbandonedSessions};
 
 // No doc comment: clap would use it as the description of the command.
 #[derive(Debug, Args)]
@@ -30,24 +29,6 @@ pub(super) struct Abandoned {
         value_parser = clap::value_parser!(u16).range(1..=2500)
     )]
     show: u16,
-}
-
-#[derive(Deserialize)]
-struct Sessions {
-    items: Vec<Session>,
-    total: usize,
-    messages: usize,
-    reconnected: usize,
-    undated: usize,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Session {
-    client_id: String,
-    username: Option<String>,
-    disconnected_at: Option<Timestamp>,
-    message_queue_size: usize,
 }
 
 impl Abandoned {
@@ -76,16 +57,17 @@ impl Abandoned {
 
     fn describe(
         &self,
-        Sessions {
+        AbandonedSessions {
             items,
             total,
             messages,
             reconnected,
             undated,
-        }: Sessions,
+            ..
+        }: AbandonedSessions,
     ) -> String {
         let unlisted = total.saturating_sub(items.len());
-        let row = |it: Session| {
+        let row = |it: AbandonedSession| {
             [
                 it.client_id,
                 or_dash(it.username),

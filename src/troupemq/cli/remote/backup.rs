@@ -9,8 +9,9 @@ use clap::{Args, Subcommand};
 use reqwest::Method;
 use reqwest::blocking::Body;
 use reqwest::header::CONTENT_TYPE;
-use serde::Deserialize;
+use serde::Serialize;
 use serde_json::{Value, json};
+use troupemq_http::backup::model::{Backup, BackupCounts, BackupState, LeftOut, RestoredUsers};
 
 use super::Error;
 use super::api::{Api, CommonArgs, LONG, parse, segment};
@@ -82,88 +83,37 @@ A terminal shows the progress. Interrupting the command does not stop the cluste
 
 Exit status: 0 success; 1 failed, interrupted, items left out, refused or no response; 2 usage error.";
 
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Backup {
-    id: String,
-    state: String,
-    node: String,
-    bytes: Option<u64>,
-    fail_reason: Option<String>,
-    progress: Option<Progress>,
-    contents: Option<Contents>,
-    restored: Option<Contents>,
-    skipped: Option<Contents>,
-    #[serde(default)]
-    left_out: Vec<LeftOut>,
-    restored_users: Option<RestoredUsers>,
-    #[serde(default)]
-    access_withheld: bool,
+fn left_out_count(backup: &Backup) -> u64 {
+    backup.left_out.iter().map(|group| group.count).sum()
 }
 
-#[derive(Debug, Deserialize)]
-struct RestoredUsers {
-    count: usize,
-    names: Vec<String>,
+fn describe_counts(counts: BackupCounts) -> String {
+    let BackupCounts {
+        sessions,
+        queued_messages,
+        retained_messages,
+        channels,
+        channel_messages,
+        subscriptions,
+        wills,
+        access_items,
+    } = counts;
+    let access = access_items
+        .map(|count| format!(", users, roles, revocations and bans {count}"))
+        .unwrap_or_default();
+    format!(
+        "sessions {sessions}, queued {queued_messages}, retained {retained_messages}, channels {channels}, \
+         channel messages {channel_messages}, subscriptions {subscriptions}, wills {wills}{access}"
+    )
 }
 
-#[derive(Debug, Deserialize)]
-struct LeftOut {
-    kind: String,
-    detail: String,
-    count: u64,
-    names: Vec<String>,
-}
-
-impl Backup {
-    fn left_out_count(&self) -> u64 {
-        self.left_out.iter().map(|group| group.count).sum()
-    }
-}
-
-#[derive(Debug, Deserialize)]
-struct Progress {
-    phase: String,
-    percent: u64,
-}
-
-#[derive(Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct Contents {
-    sessions: u64,
-    queued_messages: u64,
-    retained_messages: u64,
-    channels: u64,
-    channel_messages: u64,
-    subscriptions: u64,
-    wills: u64,
-    access_items: Option<u64>,
-}
-
-impl std::fmt::Display for Contents {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Self {
-            sessions,
-            queued_messages,
-            retained_messages,
-            channels,
-            channel_messages,
-            subscriptions,
-            wills,
-            access_items,
-        } = self;
-        write!(
-            f,
-            "sessions {sessions}, queued {queued_messages}, retained {retained_messages}, channels {channels}, "
-        )?;
-        write!(
-            f,
-            "channel messages {channel_messages}, subscriptions {subscriptions}, wills {wills}"
-        )?;
-        access_items.map_or(Ok(()), |count| {
-            write!(f, ", users, roles, revocations and bans {count}")
-        })
-    }
+/// The JSON name of a variant as words: `IN_PROGRESS` becomes `in progress`.
+fn words(variant: impl Serialize) -> String {
+    let name = json!(variant);
+    name.as_str()
+        .unwrap_or_default()
+        .to_lowercase()
+        .replace('_', " ")
 }
 
 pub(super) fn run(arguments: &BackupArgs) -> Result<(), Error> {
@@ -205,7 +155,7 @@ fn create(api: &Api, path: Option<&Path>, json: bool) -> Result<(), Error> {
         api,
         api.json(api.request(Method::POST, "management/backups"))?,
     )?;
-    if backup.state == "FAILED" {
+    if backup.state == BackupState::Failed {
         return Err(Error::Failed(format!(
             "backup {} failed: {}",
             backup.id,
@@ -223,7 +173,7 @@ fn create(api: &Api, path: Option<&Path>, json: bool) -> Result<(), Error> {
     }
     output::print(json, &answer, || {
         let size = or_dash(backup.bytes.map(output::bytes));
-        let contents = or_dash(backup.contents);
+        let contents = or_dash(backup.contents.map(describe_counts));
         let saved = path
             .map(|path| format!("\nsaved as {}", path.display()))
             .unwrap_or_default();
@@ -238,15 +188,15 @@ fn list(api: &Api, json: bool) -> Result<(), Error> {
     let found = api.list("management/backups", &[], None)?;
     output::print(json, &found, || {
         let row = |it: Backup| {
-            let left_out = Some(it.left_out_count())
+            let left_out = Some(left_out_count(&it))
                 .filter(|count| *count > 0)
                 .map(|count| format!("; left out {count}"));
-            let details = it
-                .fail_reason
-                .unwrap_or_else(|| or_dash(it.contents) + &left_out.unwrap_or_default());
+            let details = it.fail_reason.unwrap_or_else(|| {
+                or_dash(it.contents.map(describe_counts)) + &left_out.unwrap_or_default()
+            });
             [
                 it.id,
-                it.state.to_lowercase().replace('_', " "),
+                words(it.state),
                 it.node,
                 or_dash(it.bytes.map(output::bytes)),
                 details,
@@ -298,9 +248,9 @@ fn restore(api: &Api, source: &Path, access: Option<bool>, json: bool) -> Result
         Ok(())
     };
     // A closed output counts as success, so it must not hide the result.
-    match (backup.state.as_str(), backup.left_out_count()) {
-        ("RESTORE_COMPLETED", 0) => printed,
-        ("RESTORE_COMPLETED", count) => Err(Error::Failed(format!(
+    match (backup.state, left_out_count(&backup)) {
+        (BackupState::RestoreCompleted, 0) => printed,
+        (BackupState::RestoreCompleted, count) => Err(Error::Failed(format!(
             "the restore of {id} left out {count} of its items, because the cluster has newer ones"
         ))),
         _ => {
@@ -316,7 +266,7 @@ fn restore(api: &Api, source: &Path, access: Option<bool>, json: bool) -> Result
 }
 
 fn describe_restore(backup: &Backup) -> String {
-    let is_whole = backup.state == "RESTORE_COMPLETED" && backup.left_out.is_empty();
+    let is_whole = backup.state == BackupState::RestoreCompleted && backup.left_out.is_empty();
     let what = if is_whole {
         "backup"
     } else {
@@ -325,12 +275,12 @@ fn describe_restore(backup: &Backup) -> String {
     let mut lines = vec![format!(
         "restored {what} {}: {}",
         backup.id,
-        or_dash(backup.restored.as_ref())
+        or_dash(backup.restored.map(describe_counts))
     )];
     let skipped = backup
         .skipped
-        .as_ref()
-        .filter(|skipped| **skipped != Contents::default());
+        .filter(|skipped| *skipped != BackupCounts::default())
+        .map(describe_counts);
     lines.extend(skipped.map(|skipped| format!("already present or expired: {skipped}")));
     if backup.access_withheld {
         lines.push(
@@ -349,7 +299,7 @@ fn describe_restore(backup: &Backup) -> String {
                 .map(|name| format!("  {}", output::visible(name))),
         );
         lines.extend(
-            (*count > names.len()).then(|| {
+            (*count > names.len() as u64).then(|| {
                 output::visible(&format!("  the log of {} names the others", backup.node))
             }),
         );
@@ -359,9 +309,10 @@ fn describe_restore(backup: &Backup) -> String {
         detail,
         count,
         names,
+        ..
     } in &backup.left_out
     {
-        let kind = kind.to_lowercase().replace('_', " ");
+        let kind = words(kind);
         lines.push(output::visible(&format!(
             "left out: {kind} ({count}): {detail}"
         )));
@@ -402,12 +353,12 @@ fn finish(api: &Api, mut answer: Value) -> Result<(Value, Backup), Error> {
     let bar = progress_bar("starting", 100);
     loop {
         let backup: Backup = parse(&answer["backup"])?;
-        if !backup.state.ends_with("IN_PROGRESS") {
+        if !backup.state.is_running() {
             return Ok((answer, backup));
         }
         if let Some(progress) = &backup.progress {
-            bar.set_message(progress.phase.to_lowercase());
-            bar.set_position(progress.percent);
+            bar.set_message(words(progress.phase));
+            bar.set_position(progress.percent.into());
         }
         std::thread::sleep(POLL);
         answer = api.get(&format!("management/backups/{}", segment(&backup.id)?))?;

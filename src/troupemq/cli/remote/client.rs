@@ -2,7 +2,6 @@
 
 use clap::{Args, Subcommand};
 use reqwest::Method;
-use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::Error;
@@ -13,9 +12,7 @@ use super::output::{self, or_dash, table, time, visible};
 use super::queue::{self, Peek};
 use super::reauthorize::Reauthorize;
 use troupemq_http::console::model::{ClientEvent, ClientEventType};
-use troupemq_http::rest::model::{
-    ClientDetails, ClientItem, MessageView, QosName, Subscription, Timestamp,
-};
+use troupemq_http::rest::model::{ClientDetails, ClientItem, MessageView, QosName, Subscription};
 
 /// `show` prints this many queued messages.
 const PEEKED: usize = 10;
@@ -142,22 +139,6 @@ struct Ending {
     prevent_will: bool,
 }
 
-#[derive(Deserialize)]
-struct ListedClient {
-    #[serde(flatten)]
-    client: ClientItem,
-    #[serde(default)]
-    findings: Vec<String>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct LastConnection {
-    username: Option<String>,
-    source_ip: Option<String>,
-    disconnected_at: Option<Timestamp>,
-}
-
 const EXAMPLES: &str = "\
 Examples:
   troupemq client list --url https://broker.example:8443 --user ann
@@ -255,7 +236,8 @@ fn list(api: &Api, search: &Search, json: bool) -> Result<(), Error> {
         .collect();
     let found = api.list("mqtt/clients", &query, search.limit)?;
     output::print(json, &found, || {
-        let row = |ListedClient { client, findings }| {
+        let row = |client: ClientItem| {
+            let findings: Vec<String> = client.findings.iter().map(ToString::to_string).collect();
             [
                 client.id,
                 state(client.connected == Some(true)),
@@ -314,14 +296,8 @@ fn show(api: &Api, id: &str, json: bool) -> Result<(), Error> {
                 output::payload(message),
             ]
         };
-        let last: Option<LastConnection> = parse(&all["client"]["lastConnection"])?;
         let parts = [
-            details(
-                parse(&all["client"])?,
-                last.unwrap_or_default(),
-                all["client"]["holdingPublishers"] == true,
-                parse(&all["client"]["mountPoint"])?,
-            ),
+            details(parse(&all["client"])?),
             table(["SUBSCRIPTION", "QOS"], subscriptions, "no subscriptions"),
             table(
                 ["OLDEST QUEUED", "RECEIVED", "PAYLOAD"],
@@ -342,12 +318,8 @@ fn show(api: &Api, id: &str, json: bool) -> Result<(), Error> {
     })
 }
 
-fn details(
-    client: ClientDetails,
-    last: LastConnection,
-    is_holding_publishers: bool,
-    mount_point: Option<String>,
-) -> String {
+fn details(client: ClientDetails) -> String {
+    let last = client.last_connection.as_ref();
     let connection = client.connection.as_ref();
     let limit = client
         .restrictions
@@ -361,24 +333,27 @@ fn details(
     };
     let facts = [
         ("client", Some(client.id)),
-        ("mount point", mount_point),
+        ("mount point", client.mount_point),
         ("state", Some(state(client.connected))),
         ("node", connection.map(|it| it.connected_node_id.clone())),
         (
             "since",
-            client.connected_at.or(last.disconnected_at).map(time),
+            client
+                .connected_at
+                .or_else(|| last?.disconnected_at)
+                .map(time),
         ),
         (
             "address",
             connection
                 .and_then(|it| it.source_ip.clone())
-                .or(last.source_ip),
+                .or_else(|| last?.source_ip.clone()),
         ),
         (
             "user",
             connection
                 .and_then(|it| it.username.clone())
-                .or(last.username),
+                .or_else(|| last?.username.clone()),
         ),
         (
             "protocol",
@@ -411,7 +386,8 @@ fn details(
         ),
         (
             "publishers",
-            is_holding_publishers.then(|| "held back by this client's full queue".to_owned()),
+            (client.holding_publishers == Some(true))
+                .then(|| "held back by this client's full queue".to_owned()),
         ),
     ];
     facts

@@ -11,12 +11,9 @@ use clap::{Args, Subcommand};
 use indicatif::BinaryBytes;
 use reqwest::Method;
 
-use crate::admin::client::call_with_details;
-use crate::admin::protocol::WithDetails;
 use crate::admin::report::{GroupReport, MemberReport, StatusReport};
 use crate::admin::{self, Answer, CallError};
-use crate::cluster::Quorum;
-use troupemq_http::rest::model::{ClusterWithZones, CommandResponse};
+use troupemq_http::rest::model::{CommandResponse, QuorumReport};
 
 use super::api::{Api, ApiArgs, LONG, parse};
 use super::target::{DataDirectory, Target, url_or_data};
@@ -155,10 +152,10 @@ pub fn run(arguments: &ClusterArgs) -> ExitCode {
         Ok(Target::DefaultUrl(_)) if node.is_none() && changes_receiver(&chosen) => exit_code(Err(Error::Failed(
             "no node is running with the data directory ./data; name the node with --node, or its directory with --data".to_owned(),
         ))),
-        Ok(Target::Socket(data)) => run_with_details(chosen, |command, progress| {
-            call_with_details(data, command, progress).map_err(|error| with_hint(&error, data))
+        Ok(Target::Socket(data)) => run_with(chosen, |command, progress| {
+            admin::call(data, command, progress).map_err(|error| with_hint(&error, data))
         }),
-        Ok(Target::Url(api) | Target::DefaultUrl(api)) => run_with_details(chosen, |command, progress| {
+        Ok(Target::Url(api) | Target::DefaultUrl(api)) => run_with(chosen, |command, progress| {
             let answer = Api::connect(api).and_then(|api| call_cluster(&api, command, node, progress));
             answer.map_err(|error| output::visible(&error.to_string()))
         }),
@@ -184,28 +181,12 @@ fn call_cluster(
     command: admin::Command,
     node: Option<&str>,
     progress: &mut dyn FnMut(&str),
-) -> Result<WithDetails<Answer>, Error> {
+) -> Result<Answer, Error> {
     let confirmed = || vec![("confirm", Some("true".to_owned()))];
     let (name, query) = match command {
         admin::Command::Status => {
             let report = api.json(api.request(Method::GET, "cluster").query(&[("node", node)]))?;
-            let ClusterWithZones {
-                cluster,
-                zones,
-                flushes,
-                memory,
-                delays,
-                cluster_version,
-                ..
-            } = parse(&report)?;
-            return Ok(WithDetails {
-                inner: Answer::Status(Box::new(cluster.report)),
-                zones,
-                flushes,
-                memory,
-                delays,
-                cluster_version,
-            });
+            return Ok(Answer::Status(parse(&report)?));
         }
         admin::Command::Drain => ("drain", Vec::new()),
         admin::Command::Undrain => ("undrain", Vec::new()),
@@ -224,7 +205,7 @@ fn call_cluster(
         .query(&[("node", node)]);
     let finished: CommandResponse = parse(&api.json(request.timeout(LONG))?)?;
     finished.progress.iter().for_each(|line| progress(line));
-    Ok(Answer::Text(finished.message).into())
+    Ok(Answer::Text(finished.message))
 }
 
 /// Adds other ways to reach a node: the data directories of `troupemq local` or directly below the
@@ -254,9 +235,9 @@ pub(super) fn with_hint(error: &CallError, data: &Path) -> String {
 }
 
 /// Like [`run`], with another way to reach the node. `call` gets a function for progress lines.
-fn run_with_details(
+fn run_with(
     chosen: ClusterCommand,
-    call: impl FnOnce(admin::Command, &mut dyn FnMut(&str)) -> Result<WithDetails<Answer>, String>,
+    call: impl FnOnce(admin::Command, &mut dyn FnMut(&str)) -> Result<Answer, String>,
 ) -> ExitCode {
     let json = chosen == ClusterCommand::Status { json: true };
     let is_status = matches!(chosen, ClusterCommand::Status { .. });
@@ -267,35 +248,20 @@ fn run_with_details(
     match call(command(chosen), &mut |text| {
         write_line(&mut io::stderr(), text)
     }) {
-        Ok(WithDetails {
-            inner: Answer::Status(report),
-            zones,
-            flushes,
-            memory,
-            delays,
-            cluster_version,
-        }) => {
-            let status = ClusterWithZones::new(*report, zones)
-                .with_flushes(flushes)
-                .with_memory(memory)
-                .with_delays(delays)
-                .with_cluster_version(cluster_version);
+        Ok(Answer::Status(status)) => {
             let text = if json {
                 serde_json::to_string_pretty(&status).unwrap_or_default()
             } else {
                 table(&status)
             };
             write_line(&mut io::stdout(), text.trim_end());
-            if status.cluster.report.ready {
+            if status.ready {
                 ExitCode::SUCCESS
             } else {
                 ExitCode::FAILURE
             }
         }
-        Ok(WithDetails {
-            inner: Answer::Text(text),
-            ..
-        }) => {
+        Ok(Answer::Text(text)) => {
             write_line(&mut io::stdout(), text);
             ExitCode::SUCCESS
         }
@@ -340,30 +306,28 @@ fn confirm_leave() -> bool {
 }
 
 /// Formats the report as text tables.
-fn table(status: &ClusterWithZones) -> String {
-    let report = &status.cluster.report;
+fn table(status: &StatusReport) -> String {
     let mut out = String::new();
     write_summary(&mut out, status);
     out.push('\n');
     write_members(&mut out, status);
     out.push('\n');
-    write_groups(&mut out, report);
+    write_groups(&mut out, status);
     out
 }
 
-fn write_summary(out: &mut String, status: &ClusterWithZones) {
-    let report = &status.cluster.report;
-    let id = report.cluster_id.as_deref().unwrap_or("none yet");
+fn write_summary(out: &mut String, status: &StatusReport) {
+    let id = status.cluster_id.as_deref().unwrap_or("none yet");
     _ = writeln!(
         out,
         "node     {} (TroupeMQ {})\ncluster  {id}",
-        report.node, report.version
+        status.node, status.version
     );
     if let Some(version) = status.cluster_version {
         _ = writeln!(out, "version  cluster version {version}");
     }
-    match &report.waiting_for {
-        _ if report.ready => out.push_str("ready    yes\n"),
+    match &status.waiting_for {
+        _ if status.ready => out.push_str("ready    yes\n"),
         Some(waiting) => {
             _ = writeln!(
                 out,
@@ -375,31 +339,31 @@ fn write_summary(out: &mut String, status: &ClusterWithZones) {
         None => out.push_str("ready    no\n"),
     }
     write_memory(out, status);
-    if let Some(Quorum {
+    if let Some(QuorumReport {
         voters,
         reachable,
         margin,
         ..
-    }) = report.quorum()
+    }) = &status.quorum
     {
         _ = writeln!(
             out,
             "quorum   {reachable} of {voters} voters reachable, margin {margin}"
         );
-        if report.members.len() == 2 {
+        if status.members.len() == 2 {
             out.push_str(
                 "warning  a cluster of two nodes tolerates no failure; add a third node\n",
             );
         }
     }
-    report
+    status
         .warnings
         .iter()
         .for_each(|warning| _ = writeln!(out, "warning  {warning}"));
 }
 
 /// Describes the fullest member, because that one decides what the cluster refuses.
-fn write_memory(out: &mut String, status: &ClusterWithZones) {
+fn write_memory(out: &mut String, status: &StatusReport) {
     let fullest = status
         .memory
         .iter()
@@ -430,7 +394,7 @@ fn write_memory(out: &mut String, status: &ClusterWithZones) {
     }
 }
 
-fn write_members(out: &mut String, status: &ClusterWithZones) {
+fn write_members(out: &mut String, status: &StatusReport) {
     let zones = &status.zones;
     // The last column stays blank in a cluster without zones.
     let (zone_head, no_zone) = if zones.is_empty() {
@@ -438,8 +402,8 @@ fn write_members(out: &mut String, status: &ClusterWithZones) {
     } else {
         ("ZONE", "-")
     };
-    let own_delays = status.delays.get(&status.cluster.report.node);
-    let members = status.cluster.report.members.iter().map(|member| {
+    let own_delays = status.delays.get(&status.node);
+    let members = status.members.iter().map(|member| {
         let round_trip = own_delays.and_then(|it| it.rtt.get(&member.name));
         let throttled = status.delays.get(&member.name).and_then(|it| it.throttled);
         [
@@ -485,8 +449,8 @@ fn write_members(out: &mut String, status: &ClusterWithZones) {
     );
 }
 
-fn write_groups(out: &mut String, report: &StatusReport) {
-    let groups = report.groups.iter().map(|group| {
+fn write_groups(out: &mut String, status: &StatusReport) {
+    let groups = status.groups.iter().map(|group| {
         [
             group.name.clone(),
             group.leader.clone().unwrap_or_else(|| "none".to_owned()),
@@ -649,7 +613,7 @@ mod tests {
             protocol: alive.then_some((2, 3)),
             ..MemberReport::default()
         };
-        let report = StatusReport {
+        let plain = StatusReport {
             node: "node1".to_owned(),
             waiting_for: Some(Waiting {
                 what: "a leader of group 0".to_owned(),
@@ -667,13 +631,18 @@ mod tests {
                 ..GroupReport::default()
             }],
             warnings: vec!["settings differ".to_owned()],
+            quorum: Some(QuorumReport {
+                voters: 2,
+                reachable: 1,
+                margin: -1,
+                unreachable: vec!["node2".to_owned()],
+            }),
+            cluster_version: Some(9),
             ..StatusReport::default()
         };
-        let plain = ClusterWithZones::new(report, [].into()).with_cluster_version(Some(9));
         let flushes = r#"{"node1": {"milliseconds": 4.21, "utilization": 9, "saturated": false}}"#;
-        let mut detailed = plain
-            .clone()
-            .with_flushes(serde_json::from_str(flushes).unwrap());
+        let mut detailed = plain.clone();
+        detailed.flushes = serde_json::from_str(flushes).unwrap();
         detailed.zones.insert("node1".to_owned(), "a".to_owned());
         let delays = r#"{"node1": {"throttled": 90, "rtt": {"a-longer-name": 10.04}}}"#;
         detailed.delays = serde_json::from_str(delays).unwrap();

@@ -4,7 +4,6 @@ use std::io;
 
 use clap::{Args, Subcommand};
 use reqwest::Method;
-use serde::Deserialize;
 use serde_json::json;
 
 use super::Error;
@@ -12,7 +11,7 @@ use super::api::{Api, CommonArgs, LONG, parse, segment};
 use super::output;
 use super::queue::{self, Peek};
 use crate::cli::write_line;
-use troupemq_http::rest::model::Connector;
+use troupemq_http::rest::model::{Connector, ReplayResult};
 
 #[derive(Debug, Args)]
 #[command(after_long_help = EXAMPLES)]
@@ -80,8 +79,7 @@ pub(super) fn run(arguments: &ConnectorArgs) -> Result<(), Error> {
     };
     match &arguments.command {
         ConnectorCommand::List => {
-            let row = |listed: Listed| {
-                let it = listed.status;
+            let row = |it: Connector| {
                 let [backlog, delivered] =
                     [it.backlog, it.delivered].map(|count| count.to_string());
                 [
@@ -90,8 +88,7 @@ pub(super) fn run(arguments: &ConnectorArgs) -> Result<(), Error> {
                     it.node,
                     backlog,
                     delivered,
-                    listed
-                        .dead_letters
+                    it.dead_letters
                         .map_or_else(|| "-".to_owned(), |count| count.to_string()),
                     it.last_error.unwrap_or_default(),
                 ]
@@ -125,35 +122,16 @@ pub(super) fn run(arguments: &ConnectorArgs) -> Result<(), Error> {
     }
 }
 
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Listed {
-    #[serde(flatten)]
-    status: Connector,
-    dead_letters: Option<u64>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct ReplayResult {
-    replayed: u64,
-    refused: u64,
-    last_error: Option<String>,
-    cursor: Option<String>,
-}
-
-impl ReplayResult {
-    fn print_progress(&self) {
-        let cause = self.last_error.as_deref().map(output::visible);
-        let cause = cause.map_or_else(String::new, |cause| format!(": {cause}"));
-        write_line(
-            &mut io::stderr(),
-            format_args!(
-                "so far {} replayed, {} refused{cause}",
-                self.replayed, self.refused
-            ),
-        );
-    }
+fn print_progress(total: &ReplayResult) {
+    let cause = total.last_error.as_deref().map(output::visible);
+    let cause = cause.map_or_else(String::new, |cause| format!(": {cause}"));
+    write_line(
+        &mut io::stderr(),
+        format_args!(
+            "so far {} replayed, {} refused{cause}",
+            total.replayed, total.refused
+        ),
+    );
 }
 
 fn replay(api: &Api, name: &str, json: bool) -> Result<(), Error> {
@@ -166,7 +144,7 @@ fn replay(api: &Api, name: &str, json: bool) -> Result<(), Error> {
             .timeout(LONG);
         let answer = api.json(request);
         if answer.is_err() && total.replayed > 0 {
-            total.print_progress();
+            print_progress(&total);
         }
         let part: ReplayResult = parse(&answer?)?;
         total.replayed += part.replayed;
@@ -178,7 +156,7 @@ fn replay(api: &Api, name: &str, json: bool) -> Result<(), Error> {
         }
         // The replay goes on, because later dead letters may pass. The user can tell an outage.
         if part.refused > 0 {
-            total.print_progress();
+            print_progress(&total);
         }
     }
     let ReplayResult {

@@ -2,80 +2,15 @@
 
 use clap::Args;
 use reqwest::Method;
-use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::api::{Api, parse, segment};
 use super::output::{self, table, time, visible};
 use super::users::{RULE_TITLES, rule_row};
 use super::{Error, period};
-use troupemq_http::rest::model::Timestamp;
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Diagnosis {
-    findings: Vec<Finding>,
-    connected: bool,
-    subscribed: Option<bool>,
-    counters: Counters,
-    permissions: Permissions,
-    certificate_sha256: Option<String>,
-    evicted_clients: u64,
-    #[serde(default)]
-    missing_nodes: Vec<String>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Finding {
-    kind: String,
-    count: u64,
-    last_at: Timestamp,
-    detail: String,
-    remedy: String,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Counters {
-    received: u64,
-    sent: u64,
-    in_flight: u64,
-    max_in_flight: u64,
-    last_packet_at: Option<Timestamp>,
-}
-
-#[derive(Deserialize)]
-struct Permissions {
-    detail: String,
-    rules: Vec<Value>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct List {
-    items: Vec<Listed>,
-    total: usize,
-    kinds: Vec<KindCount>,
-    truncated: bool,
-    evicted_clients: u64,
-    #[serde(default)]
-    missing_nodes: Vec<String>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Listed {
-    client_id: String,
-    findings: Vec<Finding>,
-}
-
-#[derive(Deserialize)]
-struct KindCount {
-    kind: String,
-    clients: u64,
-    count: u64,
-}
+use troupemq_http::rest::model::{
+    CheckResponse, ClientCounters, ClientFinding, Diagnosis, FindingList, Timestamp,
+};
 
 // No doc comment: clap would use it as the description of the command.
 #[derive(Debug, Args)]
@@ -140,16 +75,19 @@ fn last_disconnect(api: &Api, id: &str) -> Option<String> {
     ))
 }
 
-fn describe_list(list: List) -> String {
-    let kinds = list
-        .kinds
-        .into_iter()
-        .map(|it| [it.kind, it.clients.to_string(), it.count.to_string()]);
+fn describe_list(list: FindingList) -> String {
+    let kinds = list.kinds.into_iter().map(|it| {
+        [
+            it.kind.to_string(),
+            it.clients.to_string(),
+            it.count.to_string(),
+        ]
+    });
     let rows = list.items.iter().flat_map(|client| {
         client.findings.iter().map(|it| {
             [
                 client.client_id.clone(),
-                it.kind.clone(),
+                it.kind.to_string(),
                 it.count.to_string(),
                 time(it.last_at),
                 it.detail.clone(),
@@ -203,10 +141,10 @@ const NO_SUBSCRIPTION: &str = "The client has no subscription, so it receives no
   If it should, make it subscribe after each connect that starts a new session.";
 
 fn describe(it: Diagnosis, last_disconnect: Option<String>) -> String {
-    let finding = |it: &Finding| {
+    let finding = |it: &ClientFinding| {
         format!(
             "{} ({})\n  {}\n  {}",
-            visible(&it.kind),
+            it.kind,
             time(it.last_at),
             visible(&it.detail),
             visible(&it.remedy)
@@ -221,7 +159,7 @@ fn describe(it: Diagnosis, last_disconnect: Option<String>) -> String {
         parts.push("No problem is known for this client ID. `troupemq client check` tells whether it would receive a message.".to_owned());
     }
     parts.extend(gaps(&it.missing_nodes, it.evicted_clients));
-    let Counters {
+    let ClientCounters {
         received,
         sent,
         in_flight,
@@ -247,7 +185,7 @@ fn describe(it: Diagnosis, last_disconnect: Option<String>) -> String {
         it.permissions
             .rules
             .iter()
-            .map(|rule| rule_row(&rule["role"], rule)),
+            .map(|rule| rule_row(&rule.role, &rule.permission)),
         "",
     );
     parts.push(
@@ -296,21 +234,16 @@ impl Check {
         let body = json!({ "clientId": id, "username": username, "topic": topic, "activity": activity, "qos": qos, "retain": retain });
         let answer = api.json(api.request(Method::POST, "access/check").json(&body))?;
         output::print(json, &answer, || {
-            let filters = parse::<Vec<String>>(&answer["matchingSubscriptions"])?
+            let checked: CheckResponse = parse(&answer)?;
+            let verdict = format!("{}. {}", checked.answer, checked.explanation);
+            let filters = checked
+                .matching_subscriptions
                 .into_iter()
                 .map(|filter| [filter]);
-            let (verdict, if_empty) = match answer["answer"].as_str() {
-                Some(verdict) => (
-                    format!("{verdict}. {}", parse::<String>(&answer["explanation"])?),
-                    "",
-                ),
-                // A node of release 0.2.0 checks only the permission.
-                None => (parse(&answer["detail"])?, "no subscription matches"),
-            };
             Ok(format!(
                 "{}\n{}",
                 visible(&verdict),
-                table(["MATCHING SUBSCRIPTION"], filters, if_empty)
+                table(["MATCHING SUBSCRIPTION"], filters, "")
             )
             .trim_end()
             .to_owned())

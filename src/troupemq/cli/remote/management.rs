@@ -4,7 +4,6 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use reqwest::Method;
-use serde::Deserialize;
 use serde_json::json;
 
 use super::Error;
@@ -12,7 +11,7 @@ use super::api::{CommonArgs, LONG, parse, segment};
 use super::download::Download;
 use super::output::{self, or_dash, time};
 use troupemq_http::console::model::{UndeliveredKind, UndeliveredReason};
-use troupemq_http::rest::model::{AuditEntry, DiagnosticArchive, LogLevel};
+use troupemq_http::rest::model::{AuditItem, DiagnosticArchive, LogLevel};
 
 const ARCHIVES: &str = "management/diagnostic-archives";
 const LOG_LEVEL: &str = "management/log-level";
@@ -38,14 +37,6 @@ pub struct AuditArgs {
     sentences: bool,
     #[command(flatten)]
     common: CommonArgs,
-}
-
-#[derive(Deserialize)]
-struct DescribedEntry {
-    #[serde(flatten)]
-    entry: AuditEntry,
-    /// A node of release 0.2.0 sends none.
-    action: Option<Vec<String>>,
 }
 
 #[derive(Debug, Args)]
@@ -143,16 +134,18 @@ pub(super) fn audit(arguments: &AuditArgs) -> Result<(), Error> {
         &[("limit", arguments.limit.to_string())],
         None,
     )?;
-    let row = |DescribedEntry { entry: it, action }| {
-        let request = format!(
-            "{} {} {}",
-            it.method,
-            it.path,
-            it.detail.unwrap_or_default()
-        );
-        let text = action
-            .filter(|_| arguments.sentences)
-            .map_or(request, |parts| parts.concat());
+    let row = |item: AuditItem| {
+        let it = item.record.entry;
+        let text = if arguments.sentences {
+            item.action.concat()
+        } else {
+            format!(
+                "{} {} {}",
+                it.method,
+                it.path,
+                it.detail.unwrap_or_default()
+            )
+        };
         [
             time(it.time),
             it.node,

@@ -1,14 +1,13 @@
 //! `troupemq subscriptions` and `troupemq shared`.
 
 use clap::{Args, Subcommand};
-use serde::Deserialize;
 
 use super::Error;
 use super::api::{CommonArgs, page_size, parse, segment};
 use super::client::{qos, state};
 use super::output::{self, or_dash, table};
 use super::queue::{self, Peek};
-use troupemq_http::rest::model::{QosName, SharedMember, SharedSubscription};
+use troupemq_http::rest::model::{ClientSubscription, SharedMember, SharedSubscription};
 
 const SHARED: &str = "mqtt/shared-subscriptions";
 const SHARED_TITLES: [&str; 4] = ["SUBSCRIPTION", ">CONNECTED", ">QUEUED", ">SIZE"];
@@ -76,15 +75,6 @@ Examples:
 
 Exit status: 0 success, 1 refused or no response, 2 usage error.";
 
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Found {
-    client_id: String,
-    connected: bool,
-    topic_filter: String,
-    qos: QosName,
-}
-
 pub(super) fn search(arguments: &SubscriptionsArgs) -> Result<(), Error> {
     let (api, json) = arguments.common.connect()?;
     let query = [
@@ -92,12 +82,12 @@ pub(super) fn search(arguments: &SubscriptionsArgs) -> Result<(), Error> {
         page_size(arguments.limit),
     ];
     let found = api.list("mqtt/subscriptions", &query, arguments.limit)?;
-    let row = |it: Found| {
+    let row = |it: ClientSubscription| {
         [
             it.client_id,
             state(it.connected),
-            qos(it.qos),
-            it.topic_filter,
+            qos(it.subscription.qos),
+            it.subscription.topic_filter,
         ]
     };
     output::print_list(

@@ -1,6 +1,5 @@
 //! `troupemq top`: the cluster's state, redrawn until Ctrl-C.
 
-use std::collections::BTreeMap;
 use std::io::{self, IsTerminal};
 use std::time::Duration;
 
@@ -8,14 +7,14 @@ use clap::Args;
 use indicatif::BinaryBytes;
 use reqwest::Method;
 use rustix::termios;
-use serde::Deserialize;
 use serde_json::Value;
 
 use super::Error;
 use super::api::{Api, ApiArgs, parse};
 use super::output::{self, duration, or_dash, table, time, visible};
 use troupemq_http::console::model::{
-    Failover, FailoverCause, Health, NodeState, Overview, OverviewNode, Reading,
+    Attention, ConnectRates, FailoverCause, Health, NodeState, Overview, OverviewNode, Reading,
+    TimelineEntry,
 };
 use troupemq_http::rest::model::{MemoryReport, Timestamp, escape_json};
 
@@ -24,45 +23,6 @@ const RESOLUTION_MS: u64 = 50;
 /// A node that is frozen must not leave its last update on the screen for long.
 const UPDATE_TIMEOUT: Duration = Duration::from_secs(5);
 const UNKNOWN: &str = "unknown";
-
-/// A failover. Older releases do not report its outcome.
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Entry {
-    #[serde(flatten)]
-    failover: Failover,
-    clients_missing: Option<u64>,
-    messages_dropped: Option<u64>,
-}
-
-/// One update. Older releases do not send the fields that have a default.
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct State {
-    #[serde(flatten)]
-    overview: Overview,
-    failovers: Vec<Entry>,
-    #[serde(default)]
-    attention: Vec<Attention>,
-    #[serde(default)]
-    missing_nodes: Vec<String>,
-    #[serde(default)]
-    connects_per_second: Option<ConnectRates>,
-    #[serde(default)]
-    memory: BTreeMap<String, MemoryReport>,
-}
-
-#[derive(Deserialize)]
-struct ConnectRates {
-    accepted: f64,
-    refused: f64,
-}
-
-#[derive(Deserialize)]
-struct Attention {
-    message: String,
-    names: Vec<String>,
-}
 
 #[derive(Debug, Args)]
 #[command(after_long_help = EXAMPLES)]
@@ -115,7 +75,10 @@ pub(super) fn run(arguments: &TopArgs) -> Result<(), Error> {
         let keeps_trying = update > 0 && count.is_none();
         let text = match read(&api, keeps_trying.then_some(UPDATE_TIMEOUT)) {
             Ok(state) if arguments.json => escape_json(&state.to_string()),
-            Ok(state) => frame(api.base(), &parse(&state)?),
+            Ok(state) => {
+                let failovers: Vec<TimelineEntry> = parse(&state["failovers"])?;
+                frame(api.base(), &parse(&state)?, &failovers)
+            }
             Err(error @ (Error::Unreachable(_) | Error::Refused { status: 503, .. }))
                 if keeps_trying =>
             {
@@ -189,13 +152,8 @@ fn fitted(text: &str, width: usize) -> Vec<String> {
         .collect()
 }
 
-fn frame(url: &str, state: &State) -> String {
-    let State {
-        overview,
-        failovers,
-        ..
-    } = state;
-    let head = heading(url, state);
+fn frame(url: &str, overview: &Overview, failovers: &[TimelineEntry]) -> String {
+    let head = heading(url, overview);
     let titles = [
         "NODE",
         "STATE",
@@ -210,7 +168,7 @@ fn frame(url: &str, state: &State) -> String {
     let rows = overview
         .nodes
         .iter()
-        .map(|node| node_row(node, state.memory.get(&node.name)));
+        .map(|node| node_row(node, overview.memory.get(&node.name)));
     let nodes = table(titles, rows, "no nodes");
     let titles = [
         "FAILOVER",
@@ -229,14 +187,10 @@ fn frame(url: &str, state: &State) -> String {
 }
 
 /// The lines above the tables: health, warnings and totals.
-fn heading(url: &str, state: &State) -> String {
-    let State {
-        overview,
+fn heading(url: &str, overview: &Overview) -> String {
+    let Overview {
         attention,
         missing_nodes,
-        ..
-    } = state;
-    let Overview {
         node,
         summary,
         totals,
@@ -264,7 +218,7 @@ fn heading(url: &str, state: &State) -> String {
             .iter()
             .map(|warning| format!("warning: {warning}")),
     );
-    for Attention { message, names } in attention {
+    for Attention { message, names, .. } in attention {
         lines.push(
             format!("attention: {message} {}", names.join(", "))
                 .trim_end()
@@ -299,11 +253,10 @@ fn heading(url: &str, state: &State) -> String {
             per_second.dead
         ),
     ]);
-    if let Some(ConnectRates { accepted, refused }) = state.connects_per_second {
-        lines.push(format!(
-            "connects/s  {accepted:.0} accepted, {refused:.0} refused"
-        ));
-    }
+    let ConnectRates { accepted, refused } = overview.connects_per_second;
+    lines.push(format!(
+        "connects/s  {accepted:.0} accepted, {refused:.0} refused"
+    ));
     lines
         .iter()
         .map(|line| visible(line))
@@ -350,7 +303,7 @@ fn node_row(node: &OverviewNode, memory: Option<&MemoryReport>) -> [String; 9] {
     ]
 }
 
-fn failover_row(entry: &Entry) -> [String; 8] {
+fn failover_row(entry: &TimelineEntry) -> [String; 8] {
     let failover = &entry.failover;
     let after = |at: Option<Timestamp>| {
         let ms = at?.0.saturating_sub(failover.started_at.0);

@@ -11,7 +11,6 @@ use clap::{Args, Subcommand};
 use rand::distr::{Alphanumeric, SampleString};
 use reqwest::Method;
 use reqwest::blocking::RequestBuilder;
-use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::Error;
@@ -21,7 +20,9 @@ use super::output::{self, or_dash, table, time, visible};
 use crate::auth::certificate::fingerprint;
 use crate::cli::write_line;
 use crate::config::tls::{ClientCertificate, signed_content};
-use troupemq_http::rest::model::Timestamp;
+use troupemq_http::rest::model::{
+    GeneratedLogin, RevokedCertificate, RolePermission, User, UserRole,
+};
 
 const USERS: &str = "access/users";
 const ROLES: &str = "access/roles";
@@ -263,18 +264,6 @@ Examples:
 
 Exit status: 0 success, 1 refused or no response, 2 usage error.";
 
-#[derive(Deserialize)]
-struct User {
-    name: String,
-    roles: Vec<String>,
-    enabled: bool,
-    mechanisms: Vec<String>,
-    #[serde(default, rename = "clientIds")]
-    client_ids: Vec<String>,
-    #[serde(default)]
-    attributes: BTreeMap<String, String>,
-}
-
 fn user_row(
     User {
         name,
@@ -283,6 +272,7 @@ fn user_row(
         mechanisms,
         client_ids,
         attributes,
+        ..
     }: User,
 ) -> [String; 6] {
     let attributes: Vec<String> = attributes
@@ -293,7 +283,7 @@ fn user_row(
     [
         name,
         if enabled { "enabled" } else { "disabled" }.to_owned(),
-        list(mechanisms),
+        list(mechanisms.into_iter().map(String::from).collect()),
         list(roles),
         list(client_ids),
         attributes.join(", "),
@@ -379,13 +369,8 @@ pub(super) fn user(arguments: &UserArgs) -> Result<(), Error> {
                     password(user, *generate_password)?
                 };
                 body["roles"] = json!(roles);
-                // An earlier release refuses these fields.
-                if !client_ids.is_empty() {
-                    body["clientIds"] = json!(client_ids);
-                }
-                if !attributes.is_empty() {
-                    body["attributes"] = attribute_object(attributes)?;
-                }
+                body["clientIds"] = json!(client_ids);
+                body["attributes"] = attribute_object(attributes)?;
                 put(user, body)
             }
             Err(error) => Err(error),
@@ -584,33 +569,23 @@ fn send_import(api: &Api, request: RequestBuilder) -> Result<Value, Error> {
     })
 }
 
-#[derive(PartialEq, Deserialize)]
-struct Login {
-    name: String,
-    password: String,
-}
-
 /// Removes the generated passwords from the response of an import.
-fn take_logins(answer: &mut Value) -> Result<Vec<Login>, Error> {
+fn take_logins(answer: &mut Value) -> Result<Vec<GeneratedLogin>, Error> {
     let generated = answer
         .as_object_mut()
         .and_then(|it| it.remove("generatedPasswords"));
-    let Some(generated) = generated else {
-        let why = "the users were imported, but this node's release cannot generate passwords; upgrade it";
-        return Err(Error::Failed(why.to_owned()));
-    };
-    parse(&generated)
+    parse(&generated.unwrap_or_default())
 }
 
-fn logins_csv(logins: &[Login]) -> String {
+fn logins_csv(logins: &[GeneratedLogin]) -> String {
     let mut csv = "username,password\n".to_owned();
-    for Login { name, password } in logins {
+    for GeneratedLogin { name, password } in logins {
         if name.contains([',', '"']) {
             csv.extend(["\"", &name.replace('"', "\"\""), "\""]);
         } else {
             csv.push_str(name);
         }
-        csv.extend([",", password.as_str(), "\n"]);
+        csv.extend([",", password.0.as_str(), "\n"]);
     }
     csv
 }
@@ -630,34 +605,33 @@ fn warn(answer: &Value) {
 }
 
 /// A row below [`RULE_TITLES`].
-pub(super) fn rule_row(role: &Value, permission: &Value) -> [String; 6] {
-    let text = |field: &str| {
-        permission[field]
-            .as_str()
-            .unwrap_or_default()
-            .to_lowercase()
-    };
-    let group = permission["sharedGroup"]
-        .as_str()
+pub(super) fn rule_row(role: &str, permission: &RolePermission) -> [String; 6] {
+    let [activity, qos, retain, shared] = [
+        &permission.activity,
+        &permission.qos,
+        &permission.retain,
+        &permission.shared_subscription,
+    ]
+    .map(|field| field.as_deref().unwrap_or_default().to_lowercase());
+    let group = (permission.shared_group.as_deref())
         .filter(|group| *group != "#")
         .map(|group| format!(" in {group}"));
-    let shared = text("sharedSubscription") + &group.unwrap_or_default();
     [
-        or_dash(role.as_str()),
-        text("activity"),
-        text("qos"),
-        text("retain"),
-        shared,
-        or_dash(permission["topic"].as_str()),
+        role.to_owned(),
+        activity,
+        qos,
+        retain,
+        shared + &group.unwrap_or_default(),
+        or_dash(Some(&permission.topic).filter(|topic| !topic.is_empty())),
     ]
 }
 
-fn role_table(roles: &[Value]) -> String {
-    let rows = |role: &Value| match role["permissions"].as_array().map(Vec::as_slice) {
-        Some([]) | None => vec![rule_row(&role["id"], &Value::Null)],
-        Some(permissions) => permissions
+fn role_table(roles: &[UserRole]) -> String {
+    let rows = |role: &UserRole| match role.permissions.as_slice() {
+        [] => vec![rule_row(&role.id, &RolePermission::default())],
+        permissions => permissions
             .iter()
-            .map(|permission| rule_row(&role["id"], permission))
+            .map(|permission| rule_row(&role.id, permission))
             .collect(),
     };
     table(RULE_TITLES, roles.iter().flat_map(rows), "no roles")
@@ -666,15 +640,12 @@ fn role_table(roles: &[Value]) -> String {
 pub(super) fn role(arguments: &RoleArgs) -> Result<(), Error> {
     let (api, json) = arguments.common.connect()?;
     let path = |role: &Id| segment(&role.id).map(|id| format!("{ROLES}/{id}"));
-    let print =
-        |role: Value| output::print(json, &role, || Ok(role_table(std::slice::from_ref(&role))));
+    let print = |role: Value| output::print(json, &role, || Ok(role_table(&[parse(&role)?])));
     match &arguments.command {
         RoleCommand::List => {
             let found = api.list(ROLES, &[page_size(None)], None)?;
             output::print(json, &found, || {
-                Ok(role_table(
-                    found["items"].as_array().map_or(&[], Vec::as_slice),
-                ))
+                Ok(role_table(&parse::<Vec<_>>(&found["items"])?))
             })
         }
         RoleCommand::Show(role) => print(api.get(&path(role)?)?),
@@ -717,15 +688,6 @@ pub(super) fn role(arguments: &RoleArgs) -> Result<(), Error> {
     }
 }
 
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Revoked {
-    sha256: String,
-    revoked_at: Timestamp,
-    revoked_by: String,
-    note: Option<String>,
-}
-
 impl Certificate {
     /// Returns the API's path, and the certificate if a file was given.
     fn find(&self) -> Result<(String, Option<ClientCertificate>), Error> {
@@ -752,7 +714,7 @@ pub(super) fn certificate(arguments: &CertificateArgs) -> Result<(), Error> {
     let (api, json) = arguments.common.connect()?;
     match &arguments.command {
         CertificateCommand::List => {
-            let row = |it: Revoked| {
+            let row = |it: RevokedCertificate| {
                 [
                     it.sha256,
                     time(it.revoked_at),
@@ -786,7 +748,7 @@ pub(super) fn certificate(arguments: &CertificateArgs) -> Result<(), Error> {
             output::print(json, &answer, || {
                 Ok(format!(
                     "revoked {}{subject}",
-                    parse::<Revoked>(&answer)?.sha256
+                    parse::<RevokedCertificate>(&answer)?.sha256
                 ))
             })
         }

@@ -15,7 +15,7 @@ use crate::config::Config;
 use crate::sys_topics::SysTopicsSettings;
 use crate::telemetry::Metrics;
 use troupemq_http::admin::{ClusterCommand, NodeControl};
-use troupemq_http::rest::model::{ClusterWithZones, CommandResponse};
+use troupemq_http::rest::model::CommandResponse;
 
 /// Files about the process and its machine. None holds arguments or environment variables.
 const SYSTEM_FILES: [&str; 5] = [
@@ -99,13 +99,7 @@ impl NodeControl for Control {
     }
 
     fn diagnostics(&self) -> Vec<(String, String)> {
-        let status = serde_json::to_string_pretty(
-            &ClusterWithZones::new(self.status(), self.admin.zones())
-                .with_flushes(self.admin.flushes())
-                .with_memory(self.admin.memory())
-                .with_cluster_version(self.admin.cluster_version()),
-        )
-        .unwrap_or_default();
+        let status = serde_json::to_string_pretty(&self.status()).unwrap_or_default();
         let warnings: Vec<String> = self
             .config
             .iter()
