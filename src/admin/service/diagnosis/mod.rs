@@ -38,7 +38,7 @@ const SILENCE: Duration = Duration::from_secs(1);
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct NodeDiagnosis {
     findings: Vec<Finding>,
-    /// Those of kinds that release 0.2.0 cannot decode.
+    /// A node of release 0.6.0 sends the later kinds of findings here.
     #[serde(default)]
     newer_findings: Vec<Finding>,
     evicted: u64,
@@ -218,16 +218,10 @@ impl Admin {
 
     pub(super) async fn local_diagnosis(&self, id: &str) -> NodeDiagnosis {
         let connection = self.live_client(id).await;
-        let (findings, newer_findings) = self
-            .node
-            .findings
-            .of(id)
-            .into_iter()
-            .partition(|it| it.kind.is_known_to_all_releases());
         let evicted = self.node.findings.evicted();
         NodeDiagnosis {
-            findings,
-            newer_findings,
+            findings: self.node.findings.of(id),
+            newer_findings: Vec::new(),
             evicted,
             is_holding_publishers: self.node.is_holding_publishers(id),
             connection,

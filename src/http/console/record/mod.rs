@@ -33,7 +33,6 @@ use troupemq_mqtt::ReasonCode;
 use troupemq_server::actor::context::observers::{Observer, Seen};
 use troupemq_server::actor::findings::{Incident, Kind};
 use troupemq_server::actor::mailbox::clock;
-use troupemq_server::addon::cluster_events::PreviousRun;
 use troupemq_server::service::ServiceContext;
 
 use super::Sources;
@@ -66,8 +65,6 @@ pub struct Recorder {
     is_listening: bool,
     is_recording: AtomicBool,
     is_persisting: AtomicBool,
-    /// True until the outage after a previous run is recorded.
-    is_starting: AtomicBool,
     started_ms: u64,
     started_mono_ms: u64,
 }
@@ -99,7 +96,6 @@ impl Recorder {
             is_listening,
             is_recording: AtomicBool::new(false),
             is_persisting: AtomicBool::new(false),
-            is_starting: AtomicBool::new(false),
             started_ms: now.wall_ms,
             started_mono_ms: now.mono_ms,
         });
@@ -110,8 +106,7 @@ impl Recorder {
         // like an outage.
         if let Some(previous) = recorder.restore() {
             context.client().cluster_events().set_previous_run(previous);
-            recorder.is_starting.store(true, Ordering::Release);
-            recorder.persist(Some(previous));
+            recorder.persist();
         }
         peers::serve(&recorder);
         if is_listening {
@@ -132,15 +127,13 @@ impl Recorder {
             self.context.spawn(watch::run(Arc::clone(self)));
             self.context
                 .spawn(persistence::keep_charts(Arc::clone(self)));
-            self.context.spawn(old_failovers::collect(Arc::clone(self)));
-            self.persist(None);
+            self.persist();
         }
     }
 
-    fn persist(self: &Arc<Self>, previous: Option<PreviousRun>) {
+    fn persist(self: &Arc<Self>) {
         if !self.is_persisting.swap(true, Ordering::AcqRel) {
-            self.context
-                .spawn(persistence::run(Arc::clone(self), previous));
+            self.context.spawn(persistence::run(Arc::clone(self)));
         }
     }
 

@@ -2,7 +2,6 @@
 
 use std::cmp::Reverse;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -29,7 +28,7 @@ const TIMEOUT: Duration = Duration::from_millis(1_500);
 /// that it does not know with an error, and then counts as missing.
 #[derive(Debug, Serialize, Deserialize)]
 enum Request {
-    /// Those from before cluster version 9.
+    /// Those from before cluster version 9. A node of release 0.6.0 asks until it has an answer.
     Failovers,
     Samples,
     Connections {
@@ -46,10 +45,7 @@ enum Request {
 struct Report {
     #[serde(flatten)]
     reading: Reading,
-    /// Older releases send none.
-    #[serde(default)]
     conditions: Conditions,
-    #[serde(default)]
     connects: ConnectRates,
 }
 
@@ -59,8 +55,6 @@ struct Report {
 struct Records {
     uptime_ms: u64,
     failovers: Vec<Failover>,
-    /// The node may still add its own outage to `failovers`.
-    is_starting: bool,
     samples: Vec<Sample>,
     week: Vec<Step>,
     busiest: Option<Busiest>,
@@ -168,12 +162,6 @@ impl Recorder {
         }
     }
 
-    /// `None` until the peer's list is complete.
-    pub(super) async fn old_failovers_of(&self, peer: NodeId) -> Option<Vec<Failover>> {
-        let records = self.ask(peer, &Request::Failovers).await?;
-        (!records.is_starting).then_some(records.failovers)
-    }
-
     pub(super) async fn adopt_week(&self) {
         let (all, _) = self.gather(&Request::Week).await;
         all.into_iter()
@@ -266,10 +254,7 @@ impl Recorder {
             ..Records::default()
         };
         match request {
-            Request::Failovers => {
-                records.is_starting = self.is_starting.load(Ordering::Acquire);
-                records.failovers = self.old_failovers.lock().clone();
-            }
+            Request::Failovers => records.failovers = self.old_failovers.lock().clone(),
             Request::Samples => {
                 records.samples = self.samples.lock().history().iter().cloned().collect()
             }

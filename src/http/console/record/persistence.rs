@@ -2,7 +2,6 @@
 //! charts while it runs.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use troupemq_cluster::Cluster;
@@ -10,9 +9,9 @@ use troupemq_server::actor::mailbox::clock;
 use troupemq_server::addon::cluster_events::PreviousRun;
 use troupemq_telemetry::{RateLimited, warn_limited};
 
+use super::Recorder;
 use super::history_file::{History, HistoryFile};
 use super::undelivered::Undelivered;
-use super::{Recorder, old_failovers};
 
 const READY_POLL: Duration = Duration::from_millis(50);
 /// A changed timeline is saved within this time.
@@ -36,7 +35,7 @@ impl Recorder {
             .as_ref()?
             .load()
             .filter(|(history, _)| history.node == self.context.node().id())?;
-        old_failovers::merge(&mut self.old_failovers.lock(), history.failovers);
+        *self.old_failovers.lock() = history.failovers;
         let mut losses = self.losses.lock();
         losses.local.restore(history.local_losses);
         losses.replicated.restore(history.replicated_losses);
@@ -69,8 +68,8 @@ impl Recorder {
     }
 }
 
-/// Completes the history from the peers and from `previous`, and then keeps the file up to date.
-pub(super) async fn run(recorder: Arc<Recorder>, previous: Option<PreviousRun>) {
+/// Copies the samples of a peer, and then keeps the file up to date.
+pub(super) async fn run(recorder: Arc<Recorder>) {
     let (Some(cluster), stopping) = (
         recorder.context.node().cluster(),
         recorder.context.stopping(),
@@ -79,10 +78,6 @@ pub(super) async fn run(recorder: Arc<Recorder>, previous: Option<PreviousRun>) 
     };
     let completing = async {
         ready(cluster).await;
-        if let Some(previous) = previous {
-            recorder.add_own_outage(cluster, previous);
-            recorder.is_starting.store(false, Ordering::Release);
-        }
         recorder.adopt_samples().await;
     };
     // Until the node is ready, its outage goes on, and the file must keep the time when that began.
