@@ -1,6 +1,7 @@
 //! Bans. Those of operators are replicated. Those for unstable clients are detected by each node,
 //! and are listed and removed here too.
 
+mod migration;
 pub(super) mod store;
 
 use std::collections::{BTreeMap, HashSet};
