@@ -1,20 +1,16 @@
 //! `troupemq health`: queries a node's health API, for containers that have no HTTP client.
 
 use std::error::Error;
-use std::io;
-use std::net::{TcpStream, ToSocketAddrs};
+use std::io::{self, Read};
 use std::process::ExitCode;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use bytes::Bytes;
 use clap::Args;
-use http_body_util::{BodyExt, Empty};
-use hyper::client::conn::http1;
-use hyper::header::{ACCEPT, HOST};
-use hyper::{Request, Response, Version};
-use hyper_util::rt::TokioIo;
+use reqwest::blocking::Client;
+use reqwest::redirect::Policy;
+use reqwest::{StatusCode, Url};
 use serde_json::Value;
-use tokio::io::AsyncReadExt;
+use tokio_rustls::rustls::crypto::aws_lc_rs;
 
 use super::write_line;
 
@@ -25,7 +21,7 @@ pub struct HealthArgs {
     ///
     /// The address of the `http` element in config.xml, as http://HOST or http://HOST:PORT.
     #[arg(long, value_name = "URL", default_value = "http://127.0.0.1:8080", value_parser = base)]
-    pub url: Base,
+    pub url: Url,
 
     /// Check liveness instead of readiness
     ///
@@ -44,13 +40,6 @@ pub struct HealthArgs {
     pub timeout: u16,
 }
 
-/// Host and port of a URL.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Base {
-    host: String,
-    port: u16,
-}
-
 const EXAMPLES: &str = "\
 Examples:
   troupemq health
@@ -60,10 +49,9 @@ Examples:
 
 Exit status: 0 up, 1 down or no response, 2 usage error.";
 
-/// Maximum response size in bytes, including the headers.
+/// The largest body of a response, in bytes.
 const ANSWER_MAX: u64 = 1 << 20;
-/// The default HTTP port.
-const PORT: u16 = 80;
+const NOT_HEALTH: &str = "the response is not from a health API";
 
 pub fn run(arguments: &HealthArgs) -> ExitCode {
     match query(arguments) {
@@ -76,9 +64,11 @@ pub fn run(arguments: &HealthArgs) -> ExitCode {
             }
         }
         Err(error) => {
-            let Base { host, port } = &arguments.url;
+            let host = arguments.url.host_str().unwrap_or_default();
+            let port = arguments.url.port_or_known_default().unwrap_or_default();
+            let cause = root_cause(&*error);
             let message = format!(
-                "troupemq: health check of {host}:{port} failed: {error}; check that the node is running and has <http> on that address"
+                "troupemq: health check of {host}:{port} failed: {cause}; check that the node is running and has <http> on that address"
             );
             write_line(&mut io::stderr(), message);
             ExitCode::FAILURE
@@ -92,155 +82,59 @@ struct Verdict {
     text: String,
 }
 
-fn base(text: &str) -> Result<Base, String> {
+fn base(text: &str) -> Result<Url, String> {
     let hint = "expected http://HOST[:PORT], such as http://127.0.0.1:8080";
-    let authority = text
-        .strip_prefix("http://")
-        .map(|rest| rest.strip_suffix('/').unwrap_or(rest))
-        .unwrap_or_default();
-    let (host, port) = match authority.rsplit_once(':') {
-        // The last colon of an IPv6 address is inside its brackets.
-        Some((host, port)) if !port.ends_with(']') => (
-            host,
-            port.parse::<u16>()
-                .map_err(|_| format!("{port:?} is not a port number; {hint}"))?,
-        ),
-        _ => (authority, PORT),
-    };
-    let host = host.trim_start_matches('[').trim_end_matches(']');
-    if host.is_empty()
-        || host.contains(|c: char| "/@?#".contains(c) || c.is_whitespace() || c.is_control())
-    {
-        return Err(hint.to_owned());
+    let url = Url::parse(text).map_err(|error| format!("{error}; {hint}"))?;
+    let is_origin = url.as_str() == format!("{}/", url.origin().ascii_serialization());
+    if url.scheme() == "http" && is_origin {
+        Ok(url)
+    } else {
+        Err(hint.to_owned())
     }
-    Ok(Base {
-        host: host.to_owned(),
-        port,
-    })
 }
 
-/// Opens the connection itself, because reqwest's URLs cannot have an IPv6 zone (`[fe80::1%eth0]`).
-fn query(arguments: &HealthArgs) -> io::Result<Verdict> {
-    let Base { host, port } = &arguments.url;
-    let timeout = Duration::from_secs(arguments.timeout.into());
-    let deadline = Instant::now() + timeout;
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
+fn query(arguments: &HealthArgs) -> Result<Verdict, Box<dyn Error>> {
+    let _already_installed = aws_lc_rs::default_provider().install_default();
+    // A probe asks the node itself, whatever HTTP_PROXY says. It uses no TLS, so it does not spend
+    // time on loading the system's certificates.
+    let client = Client::builder()
+        .no_proxy()
+        .redirect(Policy::none())
+        .tls_certs_only([])
         .build()?;
-    let mut refused = io::Error::new(io::ErrorKind::NotFound, "the host name has no address");
-    for address in (host.as_str(), *port).to_socket_addrs()? {
-        let answer = left(deadline)
-            .and_then(|left| TcpStream::connect_timeout(&address, left))
-            .and_then(|stream| {
-                let path = if arguments.liveness {
-                    "liveness"
-                } else {
-                    "readiness"
-                };
-                runtime.block_on(get(
-                    stream,
-                    &format!("/api/v1/health/{path}"),
-                    host,
-                    deadline,
-                ))
-            });
-        match answer {
-            Ok(answer) => return verdict(answer),
-            Err(error) => refused = error,
-        }
-    }
-    Err(refused)
-}
-
-fn left(deadline: Instant) -> io::Result<Duration> {
-    let left = deadline.saturating_duration_since(Instant::now());
-    if left.is_zero() {
-        Err(io::ErrorKind::TimedOut.into())
+    let path = if arguments.liveness {
+        "api/v1/health/liveness"
     } else {
-        Ok(left)
+        "api/v1/health/readiness"
+    };
+    let response = client
+        .get(arguments.url.join(path)?)
+        .header("accept", "application/json")
+        .timeout(Duration::from_secs(arguments.timeout.into()))
+        .send()?;
+    let status = response.status();
+    let mut body = Vec::new();
+    response.take(ANSWER_MAX + 1).read_to_end(&mut body)?;
+    if body.len() as u64 > ANSWER_MAX {
+        return Err("the response is too large".into());
     }
-}
-
-/// Returns `None` if the server does not send a complete HTTP response.
-async fn get(
-    stream: TcpStream,
-    path: &str,
-    host: &str,
-    deadline: Instant,
-) -> io::Result<Option<Response<Bytes>>> {
-    let host = if host.contains(':') {
-        format!("[{host}]")
-    } else {
-        host.to_owned()
-    };
-    let request = Request::get(path)
-        .version(Version::HTTP_10)
-        .header(HOST, host)
-        .header(ACCEPT, "application/json");
-    let request = request
-        .body(Empty::<Bytes>::new())
-        .map_err(io::Error::other)?;
-    stream.set_nonblocking(true)?;
-    let (reader, writer) = tokio::net::TcpStream::from_std(stream)?.into_split();
-    let mut reader = reader.take(ANSWER_MAX + 1);
-    let socket = TokioIo::new(tokio::io::join(&mut reader, writer));
-    let (mut sender, connection) = http1::handshake(socket).await.map_err(io::Error::other)?;
-    let response = async move {
-        let (head, body) = sender.send_request(request).await?.into_parts();
-        body.collect()
-            .await
-            .map(|body| Response::from_parts(head, body.to_bytes()))
-    };
-    // The connection ends once `sender` is dropped, and passes its errors on to the response.
-    let exchange = tokio::time::timeout(
-        left(deadline)?,
-        futures_util::future::join(response, connection),
-    );
-    let (response, _) = exchange
-        .await
-        .map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?;
-    if reader.limit() == 0 {
-        return Err(io::Error::new(
-            io::ErrorKind::InvalidData,
-            "the response is too large",
-        ));
-    }
-    response
-        .map(Some)
-        .or_else(|error| socket_error(&error).map_or(Ok(None), Err))
-}
-
-fn socket_error(error: &hyper::Error) -> Option<io::Error> {
-    error
-        .source()?
-        .downcast_ref::<io::Error>()?
-        .raw_os_error()
-        .map(io::Error::from_raw_os_error)
-}
-
-fn verdict(answer: Option<Response<Bytes>>) -> io::Result<Verdict> {
-    let invalid = || {
-        io::Error::new(
-            io::ErrorKind::InvalidData,
-            "the response is not from a health API",
-        )
-    };
-    let answer = answer.ok_or_else(invalid)?;
-    let body: Value = serde_json::from_slice(answer.body()).map_err(|_| invalid())?;
-    match (
-        answer.status().as_u16(),
-        body.get("status").and_then(Value::as_str),
-    ) {
-        (200, Some("UP")) => Ok(Verdict {
+    let body: Value = serde_json::from_slice(&body).map_err(|_| NOT_HEALTH)?;
+    match (status, body["status"].as_str()) {
+        (StatusCode::OK, Some("UP")) => Ok(Verdict {
             up: true,
             text: "UP".to_owned(),
         }),
-        (503, Some("DOWN")) => Ok(Verdict {
+        (StatusCode::SERVICE_UNAVAILABLE, Some("DOWN")) => Ok(Verdict {
             up: false,
             text: format!("DOWN: {}", reasons(&body)),
         }),
-        _ => Err(invalid()),
+        _ => Err(NOT_HEALTH.into()),
     }
+}
+
+/// The outer errors of reqwest only repeat the URL.
+fn root_cause(error: &dyn Error) -> String {
+    error.source().map_or_else(|| error.to_string(), root_cause)
 }
 
 /// Describes why the node is not ready.
@@ -281,7 +175,7 @@ fn reasons(body: &Value) -> String {
 
 #[cfg(test)]
 mod tests {
-    use std::io::{Read, Write};
+    use std::io::Write;
     use std::net::TcpListener;
     use std::thread;
 
@@ -320,8 +214,8 @@ mod tests {
             ("http://127.0.0.1:8080", Some(("127.0.0.1", 8080))),
             ("http://node2:8080/", Some(("node2", 8080))),
             ("http://node2", Some(("node2", 80))),
-            ("http://[::1]:8080", Some(("::1", 8080))),
-            ("http://[::1]", Some(("::1", 80))),
+            ("http://[::1]:8080", Some(("[::1]", 8080))),
+            ("http://[::1]", Some(("[::1]", 80))),
             ("https://node2:8080", None),
             ("node2:8080", None),
             ("http://", None),
@@ -330,12 +224,15 @@ mod tests {
             ("http://node2:70000", None),
             ("http://user@node2:8080", None),
             ("http://node2/health", None),
-            ("http://a\r\nb:80", None),
+            ("http://node2?a", None),
+            ("http://a b:80", None),
         ];
         for (text, expected) in cases {
             let found = base(text).ok();
             assert_eq!(
-                found.as_ref().map(|base| (base.host.as_str(), base.port)),
+                found
+                    .as_ref()
+                    .and_then(|url| url.host_str().zip(url.port_or_known_default())),
                 expected,
                 "{text}"
             );
@@ -380,32 +277,18 @@ mod tests {
                 served
                     .join()
                     .unwrap()
-                    .starts_with(&format!("GET /api/v1/health/{path} HTTP/1.0\r\n"))
+                    .starts_with(&format!("GET /api/v1/health/{path} HTTP/1.1\r\n"))
             );
         }
     }
 
     #[test]
-    fn an_ipv6_address_may_have_a_zone() {
-        let (url, served) =
-            server("HTTP/1.1 200 OK\r\ncontent-length: 15\r\n\r\n{\"status\":\"UP\"}".to_owned());
-        // The IPv4-mapped loopback address also works in a container that has no `::1`.
-        let url = url.replace("127.0.0.1", "[::ffff:127.0.0.1%1]");
-        assert!(query(&arguments(&url, false)).unwrap().up);
-        assert!(
-            served
-                .join()
-                .unwrap()
-                .contains("host: [::ffff:127.0.0.1%1]\r\n")
-        );
-    }
-
-    #[test]
-    fn the_size_limit_includes_the_headers() {
+    fn the_size_of_the_body_is_limited() {
         let max = usize::try_from(ANSWER_MAX).unwrap();
         for (len, expected) in [(max, "UP"), (max + 1, "the response is too large")] {
-            let answer = "HTTP/1.1 200 OK\r\n\r\n{\"status\":\"UP\"}";
-            let (url, served) = server(format!("{answer}{}", " ".repeat(len - answer.len())));
+            let body = r#"{"status":"UP"}"#;
+            let padding = " ".repeat(len - body.len());
+            let (url, served) = server(format!("HTTP/1.1 200 OK\r\n\r\n{body}{padding}"));
             let arguments = HealthArgs {
                 timeout: 30,
                 ..arguments(&url, false)
@@ -418,35 +301,33 @@ mod tests {
         }
     }
 
+    fn failure(url: &str) -> String {
+        root_cause(&*query(&arguments(url, false)).err().unwrap())
+    }
+
     #[test]
     fn other_servers_and_silence_are_errors() {
-        for answer in [
-            "",
-            "not HTTP\r\n\r\n",
-            "HTTP/1.1 200 OK\r\ncontent-length: 99\r\n\r\n{",
-            "HTTP/1.1 200 OK\r\n\r\n<html>",
-            "HTTP/1.1 404 Not Found\r\n\r\n{}",
-            "HTTP/1.1 200 OK\r\n\r\n{\"status\":\"DOWN\"}",
+        for (answer, expected) in [
+            ("", "connection closed"),
+            ("not HTTP\r\n\r\n", "invalid HTTP"),
+            (
+                "HTTP/1.1 200 OK\r\ncontent-length: 99\r\n\r\n{",
+                "end of file",
+            ),
+            ("HTTP/1.1 200 OK\r\n\r\n<html>", NOT_HEALTH),
+            ("HTTP/1.1 302 Found\r\nlocation: /login\r\n\r\n", NOT_HEALTH),
+            ("HTTP/1.1 404 Not Found\r\n\r\n{}", NOT_HEALTH),
+            ("HTTP/1.1 200 OK\r\n\r\n{\"status\":\"DOWN\"}", NOT_HEALTH),
         ] {
             let (url, served) = server(answer.to_owned());
-            let error = query(&arguments(&url, false)).err().unwrap();
-            assert_eq!(
-                error.to_string(),
-                "the response is not from a health API",
-                "{answer}"
-            );
+            let cause = failure(&url);
+            assert!(cause.contains(expected), "{answer}: {cause}");
             served.join().unwrap();
         }
         let silent = TcpListener::bind("127.0.0.1:0").unwrap();
         let url = format!("http://{}", silent.local_addr().unwrap());
-        assert_eq!(
-            query(&arguments(&url, false)).err().unwrap().kind(),
-            io::ErrorKind::TimedOut
-        );
+        assert_eq!(failure(&url), "operation timed out");
         drop(silent);
-        assert_eq!(
-            query(&arguments(&url, false)).err().unwrap().kind(),
-            io::ErrorKind::ConnectionRefused
-        );
+        assert!(failure(&url).starts_with("Connection refused"));
     }
 }
