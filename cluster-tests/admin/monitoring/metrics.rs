@@ -1,6 +1,7 @@
 //! Tests of monitoring:
 //!
 //! - a fresh node serves every series that the alerts, dashboards and monitoring guide use;
+//! - the guide names every series that the alerts use;
 //! - the Kubernetes alert rules match the plain ones;
 //! - metrics can have their own listener.
 
@@ -34,7 +35,7 @@ pub const FILES: [&str; 9] = [
     "config/monitoring/dashboard.json",
     "docs/monitoring.md",
     "docs/metrics.md",
-    "docs/internals/metrics.md",
+    "docs/connectors.md",
     "docs/hivemq-metrics.md",
     "docs/undelivered.md",
     KUBERNETES[0].0,
@@ -137,7 +138,7 @@ fn the_series_of_optional_features_are_there_once_they_are_configured() {
         .keys()
         .map(|key| key.split('{').next().unwrap_or(key))
         .collect();
-    for text in [ALERTS, "docs/internals/consumers.md"].map(read) {
+    for text in [ALERTS, "docs/connectors.md"].map(read) {
         let optional: Vec<_> = series(&text)
             .into_iter()
             .filter(|name| OPTIONAL.iter().any(|prefix| name.starts_with(prefix)))
@@ -147,6 +148,23 @@ fn the_series_of_optional_features_are_there_once_they_are_configured() {
             "{optional:?}"
         );
     }
+}
+
+#[test]
+fn the_guide_names_every_series_that_the_alerts_use() {
+    let guide = ["docs/metrics.md", "docs/connectors.md"].map(read).concat();
+    let documented = series(&guide);
+    let alerts = read(ALERTS);
+    let used = series(&alerts);
+    assert!(used.len() > 40, "{used:?}");
+    let is_documented = |name: &str| {
+        let histogram = ["_count", "_sum"]
+            .iter()
+            .find_map(|suffix| name.strip_suffix(suffix));
+        documented.contains(name) || histogram.is_some_and(|name| documented.contains(name))
+    };
+    let missing: Vec<_> = used.iter().filter(|name| !is_documented(name)).collect();
+    assert!(missing.is_empty(), "{missing:?}");
 }
 
 #[test]
