@@ -461,13 +461,13 @@ fn the_shipped_files_without_a_login_refuse_the_web_pages_of_other_sites() {
             .parse(text.as_bytes(), name, &node_env)
             .unwrap();
         let listeners = &config.loaded.settings.listeners;
-        let options = config.listener_options(&listeners[1].name);
+        let origins = &listeners[1].allowed_origins;
         assert!(
-            options.allows_origin("http://localhost:5173", "localhost"),
+            origins.allows("http://localhost:5173", "localhost"),
             "{name}"
         );
         assert!(
-            !options.allows_origin("https://example.com", "localhost"),
+            !origins.allows("https://example.com", "localhost"),
             "{name}"
         );
     }

@@ -31,6 +31,7 @@ mod limits;
 mod load;
 pub mod mosquitto;
 pub mod mount_point;
+mod network;
 mod placeholder;
 pub mod rbac;
 mod redact;
@@ -57,10 +58,9 @@ pub use placeholder::is_column_placeholder;
 pub use reference::{AddedChapter, COMMAND as REFERENCE_COMMAND};
 pub use render::{must_agree, render};
 pub use schema::{CustomSection, Rule, Schema, Section, View};
-pub use sections::listener_options::TopicGrammar;
+pub use sections::listeners::TopicGrammar;
 pub use sections::mqtt::Backpressure;
-pub use sections::resources::MemoryMark;
-pub use sections::resources::ResourceSettings;
+pub use sections::resources::{MemoryMark, ResourceSettings};
 pub use settings::Settings;
 
 /// Looks up a variable in the process environment. A value that is not UTF-8 counts as unset.

@@ -1,7 +1,6 @@
 //! Runs the steps of loading a configuration, and holds the result.
 
 use std::any::Any;
-use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Read};
 use std::net::SocketAddr;
@@ -11,17 +10,12 @@ use crate::diagnostic::{ConfigErrors, Diagnostic, Level, Report};
 use crate::extension_file::ExtensionState;
 use crate::home::Home;
 use crate::limits::FILE_SIZE_MAX;
-use crate::mosquitto::MosquittoAccess;
-use crate::render::{self, Effective, Masked, Summary};
+use crate::render::{self, Masked, Summary};
 use crate::schema::{Context, CustomSection, Schema, View, shape};
-use crate::sections::topic_access::{self, TopicAccess};
-use crate::sections::{exposure, listener_options, listeners};
-use crate::settings::{
-    HttpListenerKind, ListenerKind, ListenerOptions, OnDeniedPublish, SharedSubscriptionSettings,
-    TopicGrammar,
-};
+use crate::sections::{listeners, rest_api, shared_subscriptions};
+use crate::settings::HttpListenerKind;
 use crate::tls::TlsBlock;
-use crate::{ResourceSettings, Settings, declared, extensions, placeholder, sections, text, xml};
+use crate::{Settings, declared, extensions, placeholder, sections, text, xml};
 
 /// The file name of the built-in configuration in diagnostics.
 pub(crate) const EMBEDDED_NAME: &str = "built-in configuration";
@@ -40,20 +34,13 @@ pub struct Loaded {
 pub struct Config {
     pub loaded: Loaded,
     custom: Vec<Box<dyn Any + Send + Sync>>,
-    /// The `config check` output for the custom sections.
-    custom_summary: String,
-    /// The values that `custom_summary` does not show in full.
+    /// The `config check` output for the elements that are printed only if the file has them.
+    written: String,
+    /// The values that `written` does not show in full.
     masked: Masked,
-    /// In the order of [`Settings::listeners`].
-    listener_options: Vec<ListenerOptions>,
     pub(crate) extensions: Vec<ExtensionState>,
     pub(crate) home: Home,
-    /// The authenticators that [`Settings`] has no field for.
-    added_authenticators: Vec<&'static str>,
-    zone: Option<String>,
     tls_blocks: Vec<TlsBlock>,
-    on_denied_publish: OnDeniedPublish,
-    topic_access: TopicAccess,
 }
 
 impl Config {
@@ -62,32 +49,6 @@ impl Config {
         self.custom
             .iter()
             .find_map(|section| section.downcast_ref())
-    }
-
-    /// Returns the options of the MQTT listener with this name, or the defaults if there is none.
-    pub fn listener_options(&self, name: &str) -> ListenerOptions {
-        let mut listeners = self
-            .loaded
-            .settings
-            .listeners
-            .iter()
-            .zip(&self.listener_options);
-        listeners
-            .find(|(listener, _)| listener.name == name)
-            .map(|(_, options)| options.clone())
-            .unwrap_or_default()
-    }
-
-    /// Whether any MQTT listener has this topic grammar.
-    pub fn uses_topic_grammar(&self, grammar: TopicGrammar) -> bool {
-        self.listener_options
-            .iter()
-            .any(|options| options.topic_grammar == grammar)
-    }
-
-    /// Returns the zone of this cluster node, from `<cluster><zone>` or the environment.
-    pub fn zone(&self) -> Option<&str> {
-        self.zone.as_deref()
     }
 
     /// Returns the TLS files that this configuration and its extensions use.
@@ -99,10 +60,10 @@ impl Config {
 
     /// Formats the effective settings of all sections for `troupemq config check`.
     pub fn render(&self) -> String {
-        let text = render::render_effective(&self.effective());
+        let text = render::render(&self.loaded.settings);
         self.extensions
             .iter()
-            .fold(text + &self.custom_summary, |text, extension| {
+            .fold(text + &self.written, |text, extension| {
                 text + extension.summary()
             })
     }
@@ -118,64 +79,16 @@ impl Config {
 
     /// Whether any authenticator is on, including those of custom sections.
     pub fn has_authenticator(&self) -> bool {
-        self.effective().has_authenticator()
-    }
-
-    pub fn on_denied_publish(&self) -> OnDeniedPublish {
-        self.on_denied_publish
-    }
-
-    pub fn shared_subscriptions(&self) -> SharedSubscriptionSettings {
-        self.section().cloned().unwrap_or_default()
-    }
-
-    /// Whether an MQTT listener or SSE has a mount point.
-    pub fn has_mount_points(&self) -> bool {
-        self.topic_access.has_mount_points
+        self.loaded
+            .settings
+            .security
+            .authentication
+            .has_authenticator()
     }
 
     /// The attributes that a login must keep, because a mount point or `<authorize>` uses them.
     pub fn attribute_names(&self) -> &[String] {
-        &self.topic_access.attribute_names
-    }
-
-    /// The attributes that a mount point uses.
-    pub fn mount_point_attributes(&self) -> &[String] {
-        &self.topic_access.mount_point_attributes
-    }
-
-    /// `None` if any client may have no prefix.
-    pub fn users_without_prefix(&self) -> Option<&BTreeSet<String>> {
-        self.topic_access.users_without_prefix.as_ref()
-    }
-
-    /// Like [`crate::must_agree`], with the values that [`Settings`] has no field for.
-    pub fn must_agree(&self) -> Vec<(String, String)> {
-        let names = self
-            .loaded
-            .settings
-            .listeners
-            .iter()
-            .map(|listener| listener.name.as_str());
-        let mut out = Summary::default();
-        out.heading("security");
-        out.line("on-denied-publish", self.on_denied_publish.name());
-        self.topic_access.print_for_comparison(
-            &names.zip(&self.listener_options).collect::<Vec<_>>(),
-            &mut out,
-        );
-        self.shared_subscriptions().print_for_comparison(&mut out);
-        [render::must_agree(&self.loaded.settings), out.into_pairs()].concat()
-    }
-
-    fn effective(&self) -> Effective<'_> {
-        Effective {
-            settings: &self.loaded.settings,
-            resources: self.section().copied().unwrap_or_default(),
-            zone: self.zone(),
-            added_authenticators: &self.added_authenticators,
-            on_denied_publish: self.on_denied_publish,
-        }
+        &self.loaded.settings.topic_access.attribute_names
     }
 }
 
@@ -258,98 +171,50 @@ impl Schema {
         // Sections are read even after an error, so that one run reports every error.
         let mut settings = sections::read(&root);
         extensions::apply(&root, &mut settings);
-        let mut custom = Vec::new();
-        let mut summary = Summary::default();
-        let elements = listeners::elements(&root);
-        let listeners = elements.iter().zip(&settings.listeners);
-        let mut listener_options: Vec<_> = listeners
-            .map(|(view, listener)| listener_options::read(view, &listener.name, &mut summary))
+        let custom = self
+            .custom_readers()
+            .map(|(element, read)| (root.at(element), read))
+            .filter(|(view, _)| view.exists())
+            .map(|(view, read)| read(&view))
             .collect();
-        for (element, read) in self.custom_readers() {
-            let view = root.at(element);
-            if view.exists() {
-                custom.push(read(&view));
-                summary.custom_section(&view);
-            }
-        }
-        add_queue_settings(&root, &mut custom);
-        custom.push(Box::new(sections::rest_api::read(&root, &mut summary)));
-        exposure::check(&root, &settings.security);
-        let added_authenticators = sections::authentication::added(&root);
-        let has_authenticator =
-            !settings.security.authentication.is_off() || !added_authenticators.is_empty();
-        let mosquitto = custom
-            .iter()
-            .find_map(|section| section.downcast_ref::<MosquittoAccess>());
-        for (listener, options) in settings.listeners.iter().zip(&mut listener_options) {
-            let is_websocket = listener.kind != ListenerKind::Tcp;
-            if is_websocket
-                && exposure::needs_no_secret(
-                    &root,
-                    &settings.security,
-                    mosquitto,
-                    listener,
-                    options,
-                )
-            {
-                options.restrict_origins(listener.bind_address);
-            }
-        }
-        let verifies = |listener: &str| {
-            has_authenticator && !mosquitto.is_some_and(|it| it.accepts_any_name(listener))
-        };
-        topic_access::warn_of_unverified_names(&root, &settings.listeners, verifies);
-        let topic_access = topic_access::read(&root, &listener_options);
-        let on_denied_publish = OnDeniedPublish::read(&root);
-        let zone = sections::cluster::membership_policy::zone(
-            &root.at("cluster"),
-            &settings.cluster.node_name,
-        );
+        sections::finish(&root, &mut settings);
         let extensions = self
             .extensions()
             .iter()
             .map(|extension| extension.load_into(&report, env, &home))
             .collect();
         let tls_blocks = root.take_tls_blocks();
+        let mut written = self.summarize_written(&root, &settings);
 
         let (errors, warnings) = report.into_parts();
         if !errors.is_empty() {
             return Err(ConfigErrors { errors, warnings });
         }
-        let loaded = Loaded { settings, warnings };
-        let masked = summary.take_masked();
-        let custom_summary = summary.into_text();
         Ok(Config {
-            loaded,
+            loaded: Loaded { settings, warnings },
             custom,
-            custom_summary,
-            masked,
-            listener_options,
+            masked: written.take_masked(),
+            written: written.into_text(),
             extensions,
             home,
-            added_authenticators,
-            zone,
             tls_blocks,
-            on_denied_publish,
-            topic_access,
         })
     }
-}
 
-/// Adds the queue settings of `<mqtt>` to the resource settings among the `custom` sections.
-fn add_queue_settings(root: &View<'_>, custom: &mut Vec<Box<dyn Any + Send + Sync>>) {
-    let written = custom
-        .iter_mut()
-        .find_map(|section| section.downcast_mut::<ResourceSettings>());
-    let resources = written
-        .as_deref()
-        .copied()
-        .unwrap_or_default()
-        .with_queue_settings(&root.at("mqtt"));
-    match written {
-        Some(written) => *written = resources,
-        None if resources != ResourceSettings::default() => custom.push(Box::new(resources)),
-        None => {}
+    /// Prints the elements that `config check` shows only if the file has them.
+    fn summarize_written(&self, root: &View<'_>, settings: &Settings) -> Summary {
+        let mut out = Summary::default();
+        for (view, listener) in listeners::elements(root).iter().zip(&settings.listeners) {
+            listeners::print_written(view, &listener.name, &mut out);
+        }
+        let groups = ["resources", "mosquitto-access", shared_subscriptions::BASE]
+            .into_iter()
+            .chain(self.custom_readers().map(|(element, _)| element));
+        for group in groups.map(|element| root.at(element)).filter(View::exists) {
+            out.group(&group);
+        }
+        rest_api::print(&root.at("rest-api"), &settings.rest_api, &mut out);
+        out
     }
 }
 

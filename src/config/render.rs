@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{Display, Write};
 
+use crate::redact;
 use crate::schema::rule::Kind;
 use crate::schema::{Rule, Schema, Section, View, path};
-use crate::settings::{OnDeniedPublish, Secret, Settings};
-use crate::{ResourceSettings, redact};
+use crate::settings::{Secret, Settings};
 
 /// The width of the name column.
 const NAME_WIDTH: usize = 48;
@@ -24,39 +24,8 @@ const CHANGED_DEFAULTS: &[(&str, &str)] = &[(
     "mqtt/receive-maximum",
 )];
 
-/// What the rules print from: [`Settings`], and the values that it cannot gain a field for.
-pub(crate) struct Effective<'a> {
-    pub(crate) settings: &'a Settings,
-    pub(crate) resources: ResourceSettings,
-    pub(crate) zone: Option<&'a str>,
-    pub(crate) added_authenticators: &'a [&'static str],
-    pub(crate) on_denied_publish: OnDeniedPublish,
-}
-
-impl<'a> Effective<'a> {
-    /// Uses the defaults for the values that `settings` lacks.
-    fn of(settings: &'a Settings) -> Self {
-        Self {
-            settings,
-            resources: ResourceSettings::default(),
-            zone: None,
-            added_authenticators: &[],
-            on_denied_publish: OnDeniedPublish::default(),
-        }
-    }
-
-    pub(crate) fn has_authenticator(&self) -> bool {
-        !self.settings.security.authentication.is_off() || !self.added_authenticators.is_empty()
-    }
-}
-
 /// Formats the settings, one per line, with the names of `config.xml`. Secrets appear as `***`.
 pub fn render(settings: &Settings) -> String {
-    render_effective(&Effective::of(settings))
-}
-
-pub(crate) fn render_effective(effective: &Effective<'_>) -> String {
-    let settings = effective.settings;
     let mut out = Summary::default();
     for section in Schema::builtin().sections() {
         if let Some(printer) = section.printer {
@@ -65,7 +34,7 @@ pub(crate) fn render_effective(effective: &Effective<'_>) -> String {
         section
             .rules
             .iter()
-            .for_each(|rule| out.rule(section, rule, effective));
+            .for_each(|rule| out.rule(section, rule, settings));
     }
     for group in &settings.declared_shared_subscriptions {
         out.heading("declared-shared-subscriptions");
@@ -80,19 +49,26 @@ pub(crate) fn render_effective(effective: &Effective<'_>) -> String {
 /// Nodes of different releases compare these strings, so existing ones must never change. A name
 /// that only one node knows is ignored.
 pub fn must_agree(settings: &Settings) -> Vec<(String, String)> {
-    let effective = Effective::of(settings);
     let mut out = Summary::default();
     for section in Schema::builtin()
         .sections()
         .iter()
         .filter(|section| section.cluster_wide)
     {
-        section
-            .rules
-            .iter()
-            .filter(|rule| !rule.per_node)
-            .for_each(|rule| out.rule(section, rule, &effective));
+        for rule in section.rules.iter().filter(|rule| !rule.per_node) {
+            match rule.compared {
+                Some(value) => {
+                    out.select(&path::join(section.base, &rule.path), rule.unit);
+                    out.value(value(settings));
+                }
+                None => out.rule(section, rule, settings),
+            }
+        }
     }
+    settings
+        .topic_access
+        .print_for_comparison(&settings.listeners, &mut out);
+    settings.shared_subscriptions.print_for_comparison(&mut out);
     for (name, _) in &mut out.pairs {
         if let Some((_, renamed)) = CHANGED_DEFAULTS.iter().find(|(printed, _)| printed == name) {
             (*renamed).clone_into(name);
@@ -195,13 +171,13 @@ impl Summary {
         std::mem::take(&mut self.masked)
     }
 
-    /// Prints the effective value of every element of a custom section.
-    pub(crate) fn custom_section(&mut self, group: &View<'_>) {
+    /// Prints the effective value of every element of a group that [`render`] does not print.
+    pub(crate) fn group(&mut self, group: &View<'_>) {
         self.select(group.path(), "");
         for rule in group
             .schema()
             .children_of(group.path())
-            .filter(|rule| !group.schema().is_builtin(&rule.path))
+            .filter(|rule| rule.printer.is_none())
         {
             let name = path::name(&rule.path);
             for element in if rule.repeated {
@@ -216,7 +192,7 @@ impl Summary {
                     {
                         self.value(OFF)
                     }
-                    (Kind::Group, _) => self.custom_section(&element),
+                    (Kind::Group, _) => self.group(&element),
                     (Kind::Any, _) => {}
                     (Kind::Marker, _) => self.value(element.exists()),
                     (_, Some(value)) => self.written_value(rule, value),
@@ -253,18 +229,14 @@ impl Summary {
         }
     }
 
-    pub(crate) fn into_pairs(self) -> Vec<(String, String)> {
-        self.pairs
-    }
-
     pub(crate) fn into_text(self) -> String {
         self.text
     }
 
-    fn rule(&mut self, section: &Section, rule: &Rule, effective: &Effective<'_>) {
+    fn rule(&mut self, section: &Section, rule: &Rule, settings: &Settings) {
         if let Some(printer) = &rule.printer {
             self.select(&path::join(section.base, &rule.path), rule.unit);
-            printer(effective, self);
+            printer(settings, self);
         }
     }
 

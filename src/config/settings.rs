@@ -5,7 +5,9 @@
 use std::fmt;
 use std::path::PathBuf;
 
+use crate::mosquitto::MosquittoAccess;
 use crate::mqtt::GroupId;
+pub use crate::network::Network;
 pub use crate::sections::addons::{AddonSettings, LifecycleSettings};
 pub use crate::sections::authentication::{AuthenticationSettings, CertificateName};
 pub use crate::sections::cluster::membership_policy::{Bootstrap, MembershipPolicy};
@@ -14,21 +16,23 @@ pub use crate::sections::discovery::DnsSettings;
 pub use crate::sections::event_log::EventLogSettings;
 pub use crate::sections::http::{HttpListenerKind, HttpListenerSettings};
 pub use crate::sections::keep_alive::{KeepAlivePolicy, KeepAliveSettings};
-pub use crate::sections::listener_options::{ListenerOptions, Network, TopicGrammar};
-pub use crate::sections::listeners::{ConnectOverload, ListenerKind, ListenerSettings};
-pub use crate::sections::mqtt::{MqttSettings, RefuseConnections, ServerReference};
+pub use crate::sections::listeners::{
+    AllowedOrigins, ConnectOverload, ListenerKind, ListenerSettings, TopicGrammar,
+};
+pub use crate::sections::mqtt::{MqttSettings, QueueSettings, RefuseConnections, ServerReference};
 pub use crate::sections::node_tls::NodeTlsSettings;
 pub use crate::sections::oidc::OidcSettings;
 pub use crate::sections::persistence::PersistenceMode;
+pub use crate::sections::resources::ResourceSettings;
 pub use crate::sections::rest_api::{
     ApiAccess, ApiRole, ApiToken, ApiUser, HttpsListenerSettings, RestApiSettings,
 };
 pub use crate::sections::restrictions::{PreventedRule, PreventedSettings, RestrictionSettings};
-pub use crate::sections::security::OnDeniedPublish;
-pub use crate::sections::security::SecuritySettings;
+pub use crate::sections::security::{OnDeniedPublish, SecuritySettings};
 pub use crate::sections::shared_subscriptions::{SharedStrategy, SharedSubscriptionSettings};
 pub use crate::sections::shutdown::ShutdownSettings;
 pub use crate::sections::tls::{ClientAuthentication, StoreSettings, TlsSettings};
+pub use crate::sections::topic_access::TopicAccess;
 pub use crate::sections::unstable_clients::{BanSettings, UnstableClients};
 
 /// The settings of all built-in sections.
@@ -47,40 +51,24 @@ pub struct Settings {
     pub declared_shared_subscriptions: Vec<GroupId>,
     /// The HTTP listeners for metrics and health. Empty if HTTP is off.
     pub http: Vec<HttpListenerSettings>,
+    pub rest_api: RestApiSettings,
+    pub resources: ResourceSettings,
+    pub shared_subscriptions: SharedSubscriptionSettings,
+    pub mosquitto_access: MosquittoAccess,
+    pub topic_access: TopicAccess,
 }
 
 /// A password or key. `Debug` prints `***`.
 #[derive(Clone, PartialEq, Eq, Default)]
-pub struct Secret {
-    text: String,
-    /// In a key store's password: the password of its private key, if that differs.
-    /// `StoreSettings` cannot gain a field for it.
-    private_key: Option<String>,
-}
+pub struct Secret(String);
 
 impl Secret {
     pub fn new(text: impl Into<String>) -> Self {
-        Self {
-            text: text.into(),
-            private_key: None,
-        }
+        Self(text.into())
     }
 
     pub fn expose(&self) -> &str {
-        &self.text
-    }
-
-    /// Adds the password of the private key to the password of a JKS key store.
-    #[must_use]
-    pub fn with_private_key_password(self, password: &Self) -> Self {
-        Self {
-            private_key: Some(password.text.clone()),
-            ..self
-        }
-    }
-
-    pub(crate) fn private_key_password(&self) -> Option<&str> {
-        self.private_key.as_deref()
+        &self.0
     }
 }
 

@@ -3,12 +3,11 @@
 
 use std::borrow::Cow;
 
-use encoding_rs::{DecoderResult, Encoding, UTF_8, UTF_16BE, UTF_16LE};
+use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE};
+use quick_xml::Reader;
+use quick_xml::events::Event;
 
 use crate::diagnostic::{Level, Report, quote};
-
-/// Bytes at the start of an XML file that are searched for its declaration.
-const DECLARATION_LEN_MAX: usize = 200;
 
 /// A file contains bytes that are not valid in its encoding.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -19,24 +18,18 @@ pub struct NotText {
     encoding: &'static str,
 }
 
-/// Decodes UTF-8 or UTF-16 and removes the byte order mark.
+/// Decodes UTF-8, or UTF-16 with a byte order mark, and removes the mark.
 ///
 /// # Errors
-/// The bytes are valid in neither.
+/// The bytes are not valid in that encoding.
 pub fn decode(raw: &[u8]) -> Result<Cow<'_, str>, NotText> {
-    let (encoding, body) = detect(raw).unwrap_or((UTF_8, raw));
-    decode_as(encoding, body)
+    decode_as(UTF_8, raw)
 }
 
-/// Like [`decode`], but reads anything that is not UTF-8 or UTF-16 as Windows-1252. For formats
-/// whose values are ASCII and whose comments may be in any encoding.
+/// Like [`decode`], but replaces invalid bytes. For formats whose values are ASCII and whose
+/// comments may be in any encoding.
 pub fn decode_lossy(raw: &[u8]) -> Cow<'_, str> {
-    let body = detect(raw).map_or(raw, |(_, body)| body);
-    decode(raw).unwrap_or_else(|_| {
-        encoding_rs::WINDOWS_1252
-            .decode_without_bom_handling(body)
-            .0
-    })
+    UTF_8.decode(raw).0
 }
 
 /// Removes the byte order mark of a file that may also be binary, such as a key. UTF-16 is
@@ -53,90 +46,70 @@ pub(crate) fn without_mark(raw: Vec<u8>) -> Vec<u8> {
 
 /// Decodes an XML file. Returns `None` after reporting an error.
 ///
-/// Valid UTF-8 is read as UTF-8 whatever the declaration says, because editors convert a file and
-/// leave its declaration unchanged.
+/// quick-xml's `DecodingReader` would be worse in two cases. It recognizes UTF-16 without a mark
+/// only by a declaration, which most files lack. And it trusts the declaration, although editors
+/// convert a file to UTF-8 and leave that unchanged, so it would silently change passwords.
 pub(crate) fn decode_xml<'a>(raw: &'a [u8], report: &Report) -> Option<Cow<'a, str>> {
-    let label = declared(raw).filter(|_| detect(raw).is_none());
-    let encoding = label.and_then(|label| Encoding::for_label_no_replacement(label.as_bytes()));
-    let decoded = match (decode(raw), label, encoding) {
-        (Ok(text), Some(label), _) if encoding != Some(UTF_8) && !text.is_ascii() => {
-            report.add(
-                Level::Warning,
-                1,
-                "",
-                format!(
+    let label = declared(raw);
+    let declared = label
+        .as_deref()
+        .and_then(|label| Encoding::for_label_no_replacement(label.as_bytes()));
+    let encoding = match (raw, label) {
+        ([1..=127, 0, ..], _) => UTF_16LE,
+        ([0, 1..=127, ..], _) => UTF_16BE,
+        (_, None) => UTF_8,
+        (_, Some(label)) if str::from_utf8(raw).is_ok() => {
+            if declared != Some(UTF_8) && !raw.is_ascii() {
+                let message = format!(
                     "encoding {} is declared, but the file is read as UTF-8",
-                    quote(label)
-                ),
-            );
-            Ok(text)
+                    quote(&label)
+                );
+                report.add(Level::Warning, 1, "", message);
+            }
+            UTF_8
         }
-        (Err(_), _, Some(encoding)) if encoding.is_ascii_compatible() => decode_as(encoding, raw),
-        (Err(_), Some(label), None) => {
-            report.error(
-                1,
-                "",
-                format!(
+        (_, Some(label)) => {
+            let Some(encoding) = declared else {
+                let message = format!(
                     "the declared encoding {} is not supported; save the file as UTF-8",
-                    quote(label)
-                ),
-            );
-            return None;
+                    quote(&label)
+                );
+                report.error(1, "", message);
+                return None;
+            };
+            // A file whose declaration is readable as ASCII is not UTF-16.
+            encoding.output_encoding()
         }
-        (decoded, ..) => decoded,
     };
-    decoded
+    decode_as(encoding, raw)
         .inspect_err(|error| report.error(error.line, "", error.to_string()))
         .ok()
 }
 
-/// Returns the encoding that the first bytes reveal, and the bytes after the byte order mark.
-fn detect(raw: &[u8]) -> Option<(&'static Encoding, &[u8])> {
-    if let Some((encoding, mark)) = Encoding::for_bom(raw) {
-        return Some((encoding, raw.get(mark..)?));
-    }
-    // Every format begins with ASCII characters.
-    match raw {
-        [1..=127, 0, 1..=127, 0, ..] => Some((UTF_16LE, raw)),
-        [0, 1..=127, 0, 1..=127, ..] => Some((UTF_16BE, raw)),
-        _ => None,
-    }
-}
-
-fn decode_as<'a>(encoding: &'static Encoding, body: &'a [u8]) -> Result<Cow<'a, str>, NotText> {
-    if let Some(text) = encoding.decode_without_bom_handling_and_without_replacement(body) {
+/// A byte order mark overrides `encoding`.
+fn decode_as<'a>(encoding: &'static Encoding, raw: &'a [u8]) -> Result<Cow<'a, str>, NotText> {
+    let (text, encoding, is_malformed) = encoding.decode(raw);
+    if !is_malformed {
         return Ok(text);
     }
-    let mut decoder = encoding.new_decoder_without_bom_handling();
-    let mut rest = body;
-    let mut line = 1_u32;
-    loop {
-        let mut text = String::with_capacity(4096);
-        let (result, read) = decoder.decode_to_string_without_replacement(rest, &mut text, true);
-        line = text
-            .matches('\n')
-            .fold(line, |line, _| line.saturating_add(1));
-        rest = rest.get(read..).unwrap_or_default();
-        if result != DecoderResult::OutputFull {
-            return Err(NotText {
-                line,
-                encoding: encoding.name(),
-            });
-        }
-    }
+    let valid = text
+        .split(char::REPLACEMENT_CHARACTER)
+        .next()
+        .unwrap_or_default();
+    Err(NotText {
+        line: u32::try_from(valid.split('\n').count()).unwrap_or(u32::MAX),
+        encoding: encoding.name(),
+    })
 }
 
-/// Returns the value of `encoding` in the XML declaration.
-fn declared(raw: &[u8]) -> Option<&str> {
-    let rest = raw.trim_ascii_start().strip_prefix(b"<?xml")?;
-    let end = rest
-        .iter()
-        .take(DECLARATION_LEN_MAX)
-        .position(|byte| *byte == b'?')?;
-    let (_, value) = str::from_utf8(rest.get(..end)?)
-        .ok()?
-        .split_once("encoding")?;
-    value.split(['"', '\'']).nth(1)
+/// Returns the `encoding` of the XML declaration, unless a byte order mark overrides it.
+fn declared(raw: &[u8]) -> Option<String> {
+    match Reader::from_reader(raw.trim_ascii_start()).read_event() {
+        Ok(Event::Decl(declaration)) if Encoding::for_bom(raw).is_none() => {
+            Some(declaration.encoding()?.ok()?.into_owned())
+        }
+        _ => None,
+    }
 }
 
 #[cfg(test)]
@@ -163,13 +136,24 @@ mod tests {
 
     #[test]
     fn byte_order_marks_are_removed_and_utf_16_is_decoded() {
-        for text in ["\u{feff}Süd\n", "a=Süd\n"] {
-            for raw in [
+        let forms = |text: &str| {
+            [
                 text.as_bytes().to_vec(),
                 utf16(text, u16::to_le_bytes),
                 utf16(text, u16::to_be_bytes),
-            ] {
-                assert_eq!(decode(&raw).unwrap(), text.trim_start_matches('\u{feff}'));
+            ]
+        };
+        for raw in forms("\u{feff}Süd\n") {
+            assert_eq!(decode(&raw).unwrap(), "Süd\n");
+        }
+        // XML needs neither a mark nor a declaration, and a wrong declaration does no harm.
+        for text in [
+            "<a>Süd</a>",
+            "\n<a>Süd</a>",
+            "<?xml version='1.0' encoding='UTF-16'?><a>Süd</a>",
+        ] {
+            for raw in [forms(text), forms(&format!("\u{feff}{text}"))].concat() {
+                assert_eq!(xml(&raw).0.as_deref(), Some(text));
             }
         }
     }
@@ -188,7 +172,7 @@ mod tests {
     fn an_invalid_byte_is_reported_with_its_line() {
         let raw = ["line\n".repeat(3000).as_bytes(), b"\xFC"].concat();
         assert_eq!(decode(&raw).unwrap_err().line, 3001);
-        assert_eq!(decode_lossy(b"# S\xFCd"), "# Süd");
+        assert_eq!(decode_lossy(b"# S\xFCd"), "# S\u{fffd}d");
     }
 
     #[test]

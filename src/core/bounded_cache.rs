@@ -1,5 +1,8 @@
 //! A cache with exact limits on its entries and bytes. The caller supplies the time, in monotonic
 //! ms.
+//!
+//! The cache crates that expire entries read the clock themselves, which pure code must not do, and
+//! have one limit, not both.
 
 use std::borrow::Borrow;
 use std::collections::{BTreeMap, HashMap};

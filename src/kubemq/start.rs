@@ -11,7 +11,12 @@ use crate::settings::KubeMqSettings;
 /// Does nothing unless the configuration has a `<kubemq>` element or a listener with the grammar.
 pub fn start(context: &ServiceContext) -> Result<(), StartError> {
     let config = context.config();
-    let has_listener = config.uses_topic_grammar(TopicGrammar::Kubemq);
+    let has_listener = config
+        .loaded
+        .settings
+        .listeners
+        .iter()
+        .any(|listener| listener.topic_grammar == TopicGrammar::Kubemq);
     let Some(settings) = config
         .section::<KubeMqSettings>()
         .cloned()

@@ -58,4 +58,4 @@ pub use node_metrics::{DiskSample, PeerLinkSample};
 pub use packet_type::{IncomingPacket, OutgoingPacket};
 pub use rate_limited::RateLimited;
 pub use system::memory_limit_bytes;
-pub use system::{MemoryUse, memory_use};
+pub use system::{MemoryUse, memory_use, process_cpu_ms, resident_bytes};

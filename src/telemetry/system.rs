@@ -26,6 +26,33 @@ pub fn memory_limit_bytes() -> Option<u64> {
     Reading::current().usable_bytes()
 }
 
+/// The resident memory of this process. The process metrics have it too, but they also count the
+/// open files, which takes long.
+pub fn resident_bytes() -> Option<u64> {
+    #[cfg(target_os = "linux")]
+    return Some(
+        procfs::process::Process::myself()
+            .ok()?
+            .statm()
+            .ok()?
+            .resident
+            * procfs::page_size(),
+    );
+    #[cfg(not(target_os = "linux"))]
+    None
+}
+
+/// The user and system time of this process.
+pub fn process_cpu_ms() -> Option<u64> {
+    #[cfg(target_os = "linux")]
+    {
+        let stat = procfs::process::Process::myself().ok()?.stat().ok()?;
+        ((stat.utime + stat.stime) * 1000).checked_div(procfs::ticks_per_second())
+    }
+    #[cfg(not(target_os = "linux"))]
+    None
+}
+
 /// The memory that the process cannot do without, and its limit.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct MemoryUse {

@@ -6,7 +6,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::ClientConnection;
-use troupemq_config::settings::{Secret, StoreSettings};
+use troupemq_config::settings::StoreSettings;
 use troupemq_config::tls::ClientTls;
 
 use super::site::{Site, assert_says, listener, local, tls_listener};
@@ -42,10 +42,7 @@ fn both_versions(ports: [u16; 2], truststore: &str) -> String {
 
 fn client_tls(site: &Site, truststore: &str) -> ClientTls {
     let mut tls = ClientTls::default();
-    tls.truststore = Some(StoreSettings {
-        path: site.path(truststore),
-        password: Secret::default(),
-    });
+    tls.truststore = Some(StoreSettings::at(site.path(truststore)));
     tls
 }
 

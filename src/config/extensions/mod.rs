@@ -15,7 +15,6 @@ use crate::home::{self, DISABLED, EXTENSIONS};
 use crate::limits::FILE_SIZE_MAX;
 use crate::placeholder::Expanded;
 use crate::schema::View;
-use crate::sections::authentication;
 use crate::sections::environment::{ALLOW_ALL_CLIENTS, EXTENSION_FOLDER};
 use crate::{Settings, rbac, read_bounded, text, xml};
 
@@ -166,7 +165,7 @@ fn allow_all(root: &View<'_>, folder: &Path, settings: &mut Settings) {
             format!("{ALLOW_ALL} has no effect, because anonymous clients are forbidden"),
         );
     }
-    let who = if security.authentication.is_off() && authentication::added(root).is_empty() {
+    let who = if !security.authentication.has_authenticator() {
         "everybody is let in"
     } else {
         "everybody is let in where no authenticator decides"

@@ -1,10 +1,13 @@
 //! Parses a JSON Web Key Set (RFC 7517). Unsupported and invalid keys are skipped with a warning.
+//!
+//! The `JwkSet` of jsonwebtoken would fail as a whole for one malformed key, and could not say what
+//! is wrong with it.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde_json::{Map, Value};
 
-use super::algorithm::Algorithm;
+use super::algorithm::algorithm_named;
 use super::key::{Key, Material};
 use crate::diagnostic::quote;
 use crate::limits::JWT_KEYS_MAX;
@@ -119,7 +122,7 @@ fn key(entry: &Map<String, Value>) -> Result<Read, String> {
     };
     let algorithm = match text("alg") {
         None => None,
-        Some(name) => match Algorithm::named(name) {
+        Some(name) => match algorithm_named(name) {
             Some(algorithm) if material.algorithms().contains(&algorithm) => Some(algorithm),
             Some(_) => {
                 return Err(format!(

@@ -58,14 +58,14 @@ fn every_kind_of_key_is_read_and_serves_its_own_algorithms_alone() {
     let served: Vec<_> = loaded
         .keys
         .iter()
-        .map(|key| Algorithm::ALL.iter().filter(|a| key.serves(**a)).count())
+        .map(|key| ALGORITHMS.iter().filter(|a| key.serves(**a)).count())
         .collect();
     assert_eq!(served, [3, 6, 6, 1, 1, 1]);
-    for algorithm in Algorithm::ALL {
-        assert_eq!(Algorithm::named(algorithm.name()), Some(algorithm));
+    for algorithm in ALGORITHMS {
+        assert_eq!(algorithm_named(&algorithm_name(algorithm)), Some(algorithm));
     }
     for no_name in ["none", "None", "hs256", "ES512", "", "HS256 "] {
-        assert_eq!(Algorithm::named(no_name), None, "{no_name}");
+        assert_eq!(algorithm_named(no_name), None, "{no_name}");
     }
     assert!(!format!("{:?}{sources:?}", loaded.keys).contains("ssss"));
 }
@@ -87,7 +87,7 @@ fn a_set_has_keys_with_names_some_of_them_for_one_algorithm_only() {
         .filter_map(|key| key.id.as_deref())
         .collect();
     assert_eq!(ids, ["rsa-1", "rsa-2", "P-256", "P-384", "ed", "shared"]);
-    assert!(loaded.keys[0].serves(Algorithm::Rs256) && !loaded.keys[0].serves(Algorithm::Rs512));
+    assert!(loaded.keys[0].serves(Algorithm::RS256) && !loaded.keys[0].serves(Algorithm::RS512));
     let pem = load(&KeySources {
         public_keys: vec![fixture("p384.pem")],
         ..none()

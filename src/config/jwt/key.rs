@@ -2,6 +2,9 @@
 //!
 //! A key's type alone determines its algorithms. A public key is never used as an HMAC secret,
 //! because anyone could then forge tokens.
+//!
+//! The `DecodingKey` of jsonwebtoken accepts a weak RSA key or a point that is not on its curve,
+//! and then fails every login. This module finds such a key when the configuration is checked.
 
 use std::fmt;
 
@@ -62,11 +65,11 @@ impl Material {
     /// Returns the algorithms that this type of key supports.
     pub fn algorithms(&self) -> &'static [Algorithm] {
         match self {
-            Self::Secret(_) => &[A::Hs256, A::Hs384, A::Hs512],
-            Self::Rsa { .. } => &[A::Rs256, A::Rs384, A::Rs512, A::Ps256, A::Ps384, A::Ps512],
-            Self::P256(_) => &[A::Es256],
-            Self::P384(_) => &[A::Es384],
-            Self::Ed25519(_) => &[A::EdDsa],
+            Self::Secret(_) => &[A::HS256, A::HS384, A::HS512],
+            Self::Rsa { .. } => &[A::RS256, A::RS384, A::RS512, A::PS256, A::PS384, A::PS512],
+            Self::P256(_) => &[A::ES256],
+            Self::P384(_) => &[A::ES384],
+            Self::Ed25519(_) => &[A::EdDSA],
         }
     }
 

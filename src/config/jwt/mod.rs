@@ -13,7 +13,8 @@ use super::rbac::Template;
 use super::read_bounded;
 use super::settings::Secret;
 
-pub use algorithm::Algorithm;
+pub(crate) use algorithm::algorithm_name;
+pub use algorithm::{ALGORITHMS, Algorithm, algorithm_named};
 pub use key::{Key, Material};
 
 /// `<security><authentication><jwt>`.
@@ -50,7 +51,7 @@ impl JwtSettings {
             method: None,
             sources,
             reload_interval_s: 60,
-            algorithms: Algorithm::ALL.to_vec(),
+            algorithms: ALGORITHMS.to_vec(),
             leeway_s: 10,
             expiry_required: true,
             issuers: Vec::new(),
@@ -128,10 +129,10 @@ impl Loaded {
         if algorithms.is_empty() || algorithms.iter().any(has_key) {
             return None;
         }
-        let usable: Vec<_> = Algorithm::ALL
+        let usable: Vec<_> = ALGORITHMS
             .into_iter()
             .filter(has_key)
-            .map(Algorithm::name)
+            .map(algorithm_name)
             .collect();
         Some(format!(
             "no key supports this algorithm; allowed with these keys: {}; change the value or the keys",

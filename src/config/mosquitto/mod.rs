@@ -5,7 +5,6 @@
 mod acl;
 mod passwords;
 
-use std::borrow::Cow;
 use std::path::{Path, PathBuf};
 
 pub use acl::{Access, Acl, AclRule};
@@ -14,7 +13,7 @@ pub use passwords::{PasswordHash, Passwords};
 
 use crate::diagnostic::{ConfigErrors, Diagnostic, Report};
 use crate::limits::CREDENTIALS_SIZE_MAX;
-use crate::schema::{CustomSection, Rule, Section, View};
+use crate::schema::{Rule, Section, View};
 use crate::sections::listeners;
 use crate::{read_bounded, text, without_permissions};
 
@@ -75,11 +74,11 @@ impl Policy {
             passwords: self
                 .password_file
                 .as_deref()
-                .map(|path| read(path, passwords::parse, &mut found)),
+                .map(|path| read_file(path, passwords::parse, &mut found)),
             acl: self
                 .acl_file
                 .as_deref()
-                .map(|path| read(path, acl::parse, &mut found)),
+                .map(|path| read_file(path, acl::parse, &mut found)),
         };
         if found.errors.is_empty() {
             Ok((files, found.warnings))
@@ -106,13 +105,6 @@ impl PolicyFiles {
     }
 }
 
-/// Decodes one of Mosquitto's files. Mosquitto reads bytes, so a comment may be in any encoding.
-pub fn decode(raw: &[u8]) -> Cow<'_, str> {
-    text::decode(raw).unwrap_or_else(|_| {
-        String::from_utf8_lossy(raw.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(raw))
-    })
-}
-
 /// Returns the trimmed lines that are neither empty nor comments, with their numbers.
 pub fn lines(text: &str) -> impl Iterator<Item = (u32, &str)> {
     let end = if text.contains('\n') { '\n' } else { '\r' };
@@ -130,10 +122,15 @@ pub fn split_word(line: &str) -> (&str, &str) {
         .map_or((line, ""), |(word, rest)| (word, rest.trim_start()))
 }
 
-fn read<T: Default>(path: &Path, parse: fn(&str, &Report) -> T, found: &mut ConfigErrors) -> T {
+fn read_file<T: Default>(
+    path: &Path,
+    parse: fn(&str, &Report) -> T,
+    found: &mut ConfigErrors,
+) -> T {
     let report = Report::new(&path.display().to_string());
     let parsed = match read_bounded(path, CREDENTIALS_SIZE_MAX) {
-        Ok(raw) if raw.len() <= CREDENTIALS_SIZE_MAX => parse(&decode(&raw), &report),
+        // Mosquitto reads bytes, so a comment may be in any encoding.
+        Ok(raw) if raw.len() <= CREDENTIALS_SIZE_MAX => parse(&text::decode_lossy(&raw), &report),
         other => {
             let cause = other.map_or_else(
                 |error| error.to_string(),
@@ -149,130 +146,128 @@ fn read<T: Default>(path: &Path, parse: fn(&str, &Report) -> T, found: &mut Conf
     parsed
 }
 
-impl CustomSection for MosquittoAccess {
-    fn section() -> Section {
-        let rules = [
-            Rule::group(
-                "policy",
-                "Mosquitto's security options. A listener gets the first policy that covers it.",
-            )
-            .repeated()
-            .if_absent("none"),
-            Rule::text("policy/listener-name", "A listener that the policy covers.")
-                .repeated()
-                .if_absent("all listeners"),
-            Rule::file(
-                "policy/password-file",
-                "A file from `mosquitto_passwd`, with `$6$`, `$7$` or `$argon2id$` hashes.",
-            )
-            .if_absent("user names are not verified"),
-            Rule::file(
-                "policy/acl-file",
-                "An ACL file with `user`, `topic` and `pattern` lines.",
-            )
-            .if_absent("`without-permissions` applies; a policy with no login allows all topics"),
-            without_permissions::rule("policy/without-permissions", "without `acl-file`"),
-            Rule::flag(
-                "policy/allow-anonymous",
-                false,
-                "Accepts clients without a user name. Without a password file, accepts every client.",
-            ),
-            Rule::flag(
-                "policy/use-identity-as-username",
-                false,
-                "Requires a client certificate, and uses its common name as the user name. The password file is not used.",
-            ),
-            Rule::flag(
-                "policy/use-username-as-clientid",
-                false,
-                "Replaces a client's ID with its user name, and refuses a client without one.",
-            ),
-            Rule::text(
-                "policy/client-id-prefix",
-                "Refuses clients whose ID does not start with this text.",
-            )
-            .if_absent("any ID"),
-            Rule::flag(
-                "policy/reload-on-sighup-only",
-                false,
-                "Reloads the files only on SIGHUP, as Mosquitto does. Otherwise a node reloads them within seconds of a change, even if a \
-                 slow script is still writing them.",
-            ),
-            Rule::text(
-                "not-imported",
-                "Written by `troupemq config import` for a protection that it could not carry over. The node does not start until the element \
-                 is removed.",
-            )
-            .repeated()
-            .if_absent("none"),
-        ];
-        let intro = "Authenticates clients with Mosquitto's password and ACL files. \
-                     `troupemq config import` writes this section. See [from-mosquitto.md](from-mosquitto.md).";
-        Section::new(
-            "mosquitto-access",
-            "Mosquitto's password and ACL files",
-            intro,
+pub(crate) fn section() -> Section {
+    let rules = [
+        Rule::group(
+            "policy",
+            "Mosquitto's security options. A listener gets the first policy that covers it.",
         )
-        .rules(rules)
-    }
+        .repeated()
+        .if_absent("none"),
+        Rule::text("policy/listener-name", "A listener that the policy covers.")
+            .repeated()
+            .if_absent("all listeners"),
+        Rule::file(
+            "policy/password-file",
+            "A file from `mosquitto_passwd`, with `$6$`, `$7$` or `$argon2id$` hashes.",
+        )
+        .if_absent("user names are not verified"),
+        Rule::file(
+            "policy/acl-file",
+            "An ACL file with `user`, `topic` and `pattern` lines.",
+        )
+        .if_absent("`without-permissions` applies; a policy with no login allows all topics"),
+        without_permissions::rule("policy/without-permissions", "without `acl-file`"),
+        Rule::flag(
+            "policy/allow-anonymous",
+            false,
+            "Accepts clients without a user name. Without a password file, accepts every client.",
+        ),
+        Rule::flag(
+            "policy/use-identity-as-username",
+            false,
+            "Requires a client certificate, and uses its common name as the user name. The password file is not used.",
+        ),
+        Rule::flag(
+            "policy/use-username-as-clientid",
+            false,
+            "Replaces a client's ID with its user name, and refuses a client without one.",
+        ),
+        Rule::text(
+            "policy/client-id-prefix",
+            "Refuses clients whose ID does not start with this text.",
+        )
+        .if_absent("any ID"),
+        Rule::flag(
+            "policy/reload-on-sighup-only",
+            false,
+            "Reloads the files only on SIGHUP, as Mosquitto does. Otherwise a node reloads them within seconds of a change, even if a \
+             slow script is still writing them.",
+        ),
+        Rule::text(
+            "not-imported",
+            "Written by `troupemq config import` for a protection that it could not carry over. The node does not start until the element \
+             is removed.",
+        )
+        .repeated()
+        .if_absent("none"),
+    ];
+    let intro = "Authenticates clients with Mosquitto's password and ACL files. \
+                 `troupemq config import` writes this section. See [from-mosquitto.md](from-mosquitto.md).";
+    Section::new(
+        "mosquitto-access",
+        "Mosquitto's password and ACL files",
+        intro,
+    )
+    .rules(rules)
+}
 
-    fn read(element: &View<'_>) -> Self {
-        for open in element.all("not-imported") {
-            let text = open.content().unwrap_or_default();
-            open.error(format!(
-                "{text}; remove this element once the protection is replaced or no longer needed"
-            ));
-        }
-        let mut policies: Vec<Policy> = Vec::new();
-        for view in element.all("policy") {
-            let names = view.all("listener-name");
-            let must_choose = view.at("password-file").exists()
-                || view.flag("use-identity-as-username")
-                || view.at("without-permissions").exists();
-            let policy = Policy {
-                listener_names: names
-                    .iter()
-                    .filter_map(View::content)
-                    .map(str::to_owned)
-                    .collect(),
-                password_file: view.at("password-file").file(),
-                acl_file: view.at("acl-file").file(),
-                allows_nothing: must_choose
-                    && !view.at("acl-file").exists()
-                    && !without_permissions::allows_all(&view, "add <acl-file>"),
-                allow_anonymous: view.flag("allow-anonymous"),
-                use_identity_as_username: view.flag("use-identity-as-username"),
-                use_username_as_clientid: view.flag("use-username-as-clientid"),
-                client_id_prefix: view.optional("client-id-prefix"),
-                reload_on_sighup_only: view.flag("reload-on-sighup-only"),
-            };
-            for name in names
-                .iter()
-                .filter(|name| !listeners::exists(name, name.content().unwrap_or_default()))
-            {
-                name.invalid("the name of a listener, `sse` or `grpc`");
-            }
-            let shadowed = |earlier: &Policy| {
-                earlier.listener_names.is_empty()
-                    || policy
-                        .listener_names
-                        .iter()
-                        .any(|name| earlier.covers(name))
-            };
-            if policies.iter().any(shadowed) {
-                view.error(
-                    "an earlier policy covers a listener of this one; give each listener one policy, and put the general one last",
-                );
-            }
-            // Several policies may share a file.
-            let found = policy
-                .load()
-                .map_or_else(|failed| failed.errors, |(_, warnings)| warnings);
-            found
-                .into_iter()
-                .for_each(|diagnostic| view.report().adopt_once(diagnostic));
-            policies.push(policy);
-        }
-        Self { policies }
+pub(crate) fn read(element: &View<'_>) -> MosquittoAccess {
+    for open in element.all("not-imported") {
+        let text = open.content().unwrap_or_default();
+        open.error(format!(
+            "{text}; remove this element once the protection is replaced or no longer needed"
+        ));
     }
+    let mut policies: Vec<Policy> = Vec::new();
+    for view in element.all("policy") {
+        let names = view.all("listener-name");
+        let must_choose = view.at("password-file").exists()
+            || view.flag("use-identity-as-username")
+            || view.at("without-permissions").exists();
+        let policy = Policy {
+            listener_names: names
+                .iter()
+                .filter_map(View::content)
+                .map(str::to_owned)
+                .collect(),
+            password_file: view.at("password-file").file(),
+            acl_file: view.at("acl-file").file(),
+            allows_nothing: must_choose
+                && !view.at("acl-file").exists()
+                && !without_permissions::allows_all(&view, "add <acl-file>"),
+            allow_anonymous: view.flag("allow-anonymous"),
+            use_identity_as_username: view.flag("use-identity-as-username"),
+            use_username_as_clientid: view.flag("use-username-as-clientid"),
+            client_id_prefix: view.optional("client-id-prefix"),
+            reload_on_sighup_only: view.flag("reload-on-sighup-only"),
+        };
+        for name in names
+            .iter()
+            .filter(|name| !listeners::exists(name, name.content().unwrap_or_default()))
+        {
+            name.invalid("the name of a listener, `sse` or `grpc`");
+        }
+        let shadowed = |earlier: &Policy| {
+            earlier.listener_names.is_empty()
+                || policy
+                    .listener_names
+                    .iter()
+                    .any(|name| earlier.covers(name))
+        };
+        if policies.iter().any(shadowed) {
+            view.error(
+                "an earlier policy covers a listener of this one; give each listener one policy, and put the general one last",
+            );
+        }
+        // Several policies may share a file.
+        let found = policy
+            .load()
+            .map_or_else(|failed| failed.errors, |(_, warnings)| warnings);
+        found
+            .into_iter()
+            .for_each(|diagnostic| view.report().adopt_once(diagnostic));
+        policies.push(policy);
+    }
+    MosquittoAccess { policies }
 }

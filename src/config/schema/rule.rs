@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use super::value;
-use crate::render::{Effective, Summary};
+use crate::render::Summary;
 use crate::{Level, Settings};
 
 /// The definition of one element of `config.xml`.
@@ -33,10 +33,12 @@ pub struct Rule {
     pub(crate) in_hivemq: bool,
     pub(crate) notice: Option<Notice>,
     pub(crate) printer: Option<Printer>,
+    /// The value that nodes compare, if it is not the printed one.
+    pub(crate) compared: Option<fn(&Settings) -> &'static str>,
     pub(crate) per_node: bool,
 }
 
-type Printer = Arc<dyn Fn(&Effective<'_>, &mut Summary) + Send + Sync>;
+type Printer = Arc<dyn Fn(&Settings, &mut Summary) + Send + Sync>;
 
 #[derive(Clone)]
 pub(crate) enum Kind {
@@ -300,6 +302,7 @@ impl Rule {
             in_hivemq: false,
             notice: None,
             printer: None,
+            compared: None,
             per_node: false,
         }
     }
@@ -338,17 +341,16 @@ impl Rule {
         self,
         printer: impl Fn(&Settings, &mut Summary) + Send + Sync + 'static,
     ) -> Self {
-        self.prints_effective(move |effective, out| printer(effective.settings, out))
-    }
-
-    /// Like [`Self::prints_with`], for a value that [`Settings`] lacks. [`crate::must_agree`] sees
-    /// only its default.
-    pub(crate) fn prints_effective(
-        self,
-        printer: impl Fn(&Effective<'_>, &mut Summary) + Send + Sync + 'static,
-    ) -> Self {
         Self {
             printer: Some(Arc::new(printer)),
+            ..self
+        }
+    }
+
+    /// Replaces the printed value in [`crate::must_agree`].
+    pub(crate) fn compares(self, value: fn(&Settings) -> &'static str) -> Self {
+        Self {
+            compared: Some(value),
             ..self
         }
     }

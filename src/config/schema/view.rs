@@ -227,7 +227,7 @@ impl<'a> View<'a> {
     }
 
     /// Reports an error that fails `troupemq config check`, but neither a start nor a reload. It is
-    /// for a mistake with which a released version starts.
+    /// for a mistake with which an earlier release starts.
     pub fn non_fatal_error(&self, message: &str) {
         let message = || message.to_owned();
         self.report()

@@ -5,12 +5,12 @@
 
 use std::path::{Path, PathBuf};
 
-use super::{environment, jwt, listener_options};
+use super::{environment, jwt};
 use crate::diagnostic::{Diagnostic, Level};
 use crate::home::{DISABLED, EXTENSIONS};
 use crate::jwt::JwtSettings;
 use crate::rbac::{self, FOLDER, FileRbacSettings, PASSWORD_TYPES};
-use crate::render::{Effective, Summary, word};
+use crate::render::{Summary, word};
 use crate::schema::{Rule, Section, View, path};
 use crate::settings::{ClientAuthentication, ListenerSettings, Settings};
 use crate::without_permissions;
@@ -25,10 +25,16 @@ pub struct AuthenticationSettings {
     /// Whether that user may do everything on a node without built-in users and File RBAC.
     pub certificate_allows_all: bool,
     pub jwt: Option<JwtSettings>,
+    /// The names of the enabled authenticators that have a section of their own.
+    pub others: Vec<&'static str>,
 }
 
 impl AuthenticationSettings {
-    /// Whether no authenticator is configured.
+    pub fn has_authenticator(&self) -> bool {
+        !self.is_off() || !self.others.is_empty()
+    }
+
+    /// Whether File RBAC, client certificates and JWT are all off.
     pub fn is_off(&self) -> bool {
         self.file_rbac.is_none() && self.client_certificate.is_none() && self.jwt.is_none()
     }
@@ -69,13 +75,15 @@ pub(super) fn section() -> Section {
             false,
             "Accepts clients that no authenticator accepts or refuses. Without an authenticator, that is every client.",
         )
-        .prints_effective(print_allow_anonymous),
+        .prints(|s| describe_anonymous(s, s.security.authentication.has_authenticator()))
+        // Nodes of 0.6.0 leave the other authenticators out.
+        .compares(|s| describe_anonymous(s, !s.security.authentication.is_off())),
         Rule::group(
             "authentication",
             "The authenticators. For `jwt`, see [JWT](#jwt).",
         )
         .per_node()
-        .prints_effective(print_authenticators),
+        .prints_with(print_authenticators),
         Rule::group(
             "authentication/file-rbac",
             "HiveMQ's File RBAC extension, built in: users, passwords and permissions in files.",
@@ -165,7 +173,7 @@ pub(super) fn read(
             .iter()
             .filter_map(|listener| listener.tls.as_ref());
         if blocks.all(|tls| tls.client_authentication == ClientAuthentication::None)
-            && !listener_options::any_proxy_authenticates(&certificate)
+            && !listeners.iter().any(|listener| listener.proxies_authenticate)
         {
             certificate.warning(
                 "has no effect: no listener requests client certificates; set <client-authentication-mode> on a TLS listener",
@@ -186,6 +194,7 @@ pub(super) fn read(
         client_certificate,
         certificate_allows_all,
         jwt,
+        others: others(&authentication.document()),
     }
 }
 
@@ -208,39 +217,35 @@ pub(crate) fn authorize<'a>(root: &View<'a>) -> Option<View<'a>> {
     )
 }
 
-/// Names the authenticators that [`AuthenticationSettings`] cannot gain a field for.
-pub(crate) fn added(root: &View<'_>) -> Vec<&'static str> {
+fn others(root: &View<'_>) -> Vec<&'static str> {
     let only_authorizes =
         authorize(root).is_some() && custom(root, "security/authentication/http/url").is_none();
     let enabled = ["built-in", "postgresql", "http"]
         .into_iter()
         .filter(|name| *name != "http" || !only_authorizes)
         .filter(|name| is_enabled(root, &format!("security/authentication/{name}")));
+    let has_policy = root.at("mosquitto-access/policy").exists();
     enabled
-        .chain(custom(root, "mosquitto-access/policy").map(|_| "mosquitto-access"))
+        .chain(has_policy.then_some("mosquitto-access"))
         .collect()
 }
 
-fn print_allow_anonymous(effective: &Effective<'_>, out: &mut Summary) {
-    out.value(
-        match (
-            effective.settings.security.allow_anonymous,
-            effective.has_authenticator(),
-        ) {
-            (true, false) => "true (accepted on every address)",
-            (false, false) => "false (accepted on loopback only)",
-            (true, true) => "true (accepted where no authenticator decides)",
-            (false, true) => "false",
-        },
-    );
+fn describe_anonymous(settings: &Settings, has_authenticator: bool) -> &'static str {
+    match (settings.security.allow_anonymous, has_authenticator) {
+        (true, false) => "true (accepted on every address)",
+        (false, false) => "false (accepted on loopback only)",
+        (true, true) => "true (accepted where no authenticator decides)",
+        (false, true) => "false",
+    }
 }
 
-/// Prints nothing if one of [`AuthenticationSettings`] is on, because its own lines follow.
-fn print_authenticators(effective: &Effective<'_>, out: &mut Summary) {
-    if !effective.has_authenticator() {
+/// Prints nothing for File RBAC, client certificates and JWT, because their own lines follow.
+fn print_authenticators(settings: &Settings, out: &mut Summary) {
+    let authentication = &settings.security.authentication;
+    if !authentication.has_authenticator() {
         out.value("none");
-    } else if effective.settings.security.authentication.is_off() {
-        out.value(effective.added_authenticators.join(", "));
+    } else if authentication.is_off() {
+        out.value(authentication.others.join(", "));
     }
 }
 

@@ -24,6 +24,8 @@ pub const SHARDS: u16 = 1;
 pub struct ClusterSettings {
     pub enabled: bool,
     pub node_name: String,
+    /// From `<zone>` or the environment. A single node has none.
+    pub zone: Option<String>,
     pub bind_address: IpAddr,
     pub bind_port: u16,
     pub external_address: Option<String>,
@@ -78,6 +80,7 @@ impl fmt::Debug for ClusterSettings {
         f.debug_struct("ClusterSettings")
             .field("enabled", &self.enabled)
             .field("node_name", &self.node_name)
+            .field("zone", &self.zone)
             .field("bind_address", &self.bind_address)
             .field("bind_port", &self.bind_port)
             .field("external_address", &self.external_address)
@@ -150,7 +153,7 @@ fn node_rules() -> Vec<Rule> {
             "up to {NAME_LEN_MAX} letters, digits, `.`, `_`, `-`"
         ))
         .if_absent(format!("`{}`, otherwise none", ZONE.name))
-        .prints_effective(|e, out| e.zone.into_iter().for_each(|zone| out.value(zone))),
+        .prints_if(|s| s.cluster.zone.clone()),
         Rule::number(
             "shards",
             1..=64,
@@ -346,6 +349,7 @@ pub(super) fn read(cluster: &View<'_>) -> ClusterSettings {
         },
         expected_nodes: discovery::expected_nodes(cluster, enabled),
         secret: secret(&cluster.at("secret"), enabled),
+        zone: None,
         tls: None,
         shards: cluster.at("shards").exists().then(|| cluster.get("shards")),
         heartbeat_ms: cluster.get("raft/heartbeat-interval"),
@@ -353,6 +357,7 @@ pub(super) fn read(cluster: &View<'_>) -> ClusterSettings {
         election_timeout_max_ms: cluster.get("raft/election-timeout-max"),
         close_without_majority_ms: cluster.get("close-clients-without-majority-after"),
     };
+    settings.zone = membership_policy::zone(cluster, &settings.node_name);
     check_raft(&cluster.at("raft"), &settings);
     if enabled {
         check_env_transport(cluster);

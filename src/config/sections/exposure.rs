@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use crate::mosquitto::MosquittoAccess;
 use crate::schema::{Endpoint, View};
-use crate::settings::{ClientAuthentication, ListenerOptions, ListenerSettings, SecuritySettings};
+use crate::settings::{ClientAuthentication, ListenerSettings, SecuritySettings};
 
 /// Checks the endpoints that the section readers have declared.
 pub(crate) fn check(root: &View<'_>, security: &SecuritySettings) {
@@ -13,10 +13,8 @@ pub(crate) fn check(root: &View<'_>, security: &SecuritySettings) {
     check_ports(root, &endpoints);
     check_anonymous(root, &endpoints, security);
     let authentication = &security.authentication;
-    if let Some(policy) = super::authentication::custom(root, "mosquitto-access/policy")
-        && authentication.file_rbac.is_some()
-        && !authentication.may_pass()
-    {
+    let policy = root.at("mosquitto-access/policy");
+    if policy.exists() && authentication.file_rbac.is_some() && !authentication.may_pass() {
         policy.error(
             "has no effect, because File RBAC decides on every client; give File RBAC its own <listener-names>, or disable it",
         );
@@ -25,24 +23,22 @@ pub(crate) fn check(root: &View<'_>, security: &SecuritySettings) {
 
 /// Whether a listener can admit a client that sends no password or token. A browser shows its
 /// certificate for the page of any site.
-pub(crate) fn needs_no_secret(
-    root: &View<'_>,
+pub(super) fn needs_no_secret(
     security: &SecuritySettings,
-    mosquitto: Option<&MosquittoAccess>,
+    mosquitto: &MosquittoAccess,
     listener: &ListenerSettings,
-    options: &ListenerOptions,
 ) -> bool {
     let authentication = &security.authentication;
-    let has_added = !super::authentication::added(root).is_empty();
-    let has_certificates = options.proxies_authenticate
+    let has_others = !authentication.others.is_empty();
+    let has_certificates = listener.proxies_authenticate
         || listener
             .tls
             .as_ref()
             .is_some_and(|tls| tls.client_authentication != ClientAuthentication::None);
-    let mut policies = mosquitto.iter().flat_map(|access| &access.policies);
+    let mut policies = mosquitto.policies.iter();
     let policy = policies.find(|policy| policy.covers(&listener.name));
-    (authentication.is_off() && !has_added)
-        || (security.allow_anonymous && (has_added || authentication.may_pass()))
+    !authentication.has_authenticator()
+        || (security.allow_anonymous && (has_others || authentication.may_pass()))
         || (has_certificates && authentication.client_certificate.is_some())
         || policy.is_some_and(|policy| policy.allow_anonymous || policy.use_identity_as_username)
 }
@@ -92,7 +88,7 @@ fn overlap(a: IpAddr, b: IpAddr) -> bool {
 fn check_anonymous(root: &View<'_>, endpoints: &[Endpoint], security: &SecuritySettings) {
     let allowed = security.allow_anonymous;
     let authentication = &security.authentication;
-    let is_off = authentication.is_off() && super::authentication::added(root).is_empty();
+    let is_off = !authentication.has_authenticator();
     let accepts_anonymous = is_off || (allowed && authentication.may_pass());
     let open: Vec<_> = endpoints
         .iter()

@@ -7,8 +7,8 @@ use std::fmt::Display;
 
 use crate::Settings;
 use crate::jwt::{
-    self, Algorithm, Finding, JwtSettings, KeySources, Part, TokenFrom, VerifyClaim,
-    WithoutPermissions,
+    self, ALGORITHMS, Algorithm, Finding, JwtSettings, KeySources, Part, TokenFrom, VerifyClaim,
+    WithoutPermissions, algorithm_name, algorithm_named,
 };
 use crate::limits::JWT_KEYS_MAX;
 use crate::rbac::Template;
@@ -94,17 +94,11 @@ fn key_rules() -> Vec<Rule> {
         .unit("s")
         .prints_with(detail(|jwt| jwt.reload_interval_s)),
         Rule::text("algorithm", "An accepted signature algorithm.")
-            .format(format!(
-                "`{}`",
-                Algorithm::ALL.map(Algorithm::name).join("`, `")
-            ))
+            .format(format!("`{}`", ALGORITHMS.map(algorithm_name).join("`, `")))
             .repeated()
             .if_absent("all")
             .prints_with(detail(|jwt| {
-                list(
-                    jwt.algorithms.iter().map(|algorithm| algorithm.name()),
-                    "none",
-                )
+                list(jwt.algorithms.iter().copied().map(algorithm_name), "none")
             })),
     ]
 }
@@ -282,12 +276,12 @@ fn method(jwt: &View<'_>) -> Option<String> {
 fn algorithms(jwt: &View<'_>) -> Vec<Algorithm> {
     let elements = jwt.all("algorithm");
     if elements.is_empty() {
-        return Algorithm::ALL.to_vec();
+        return ALGORITHMS.to_vec();
     }
     let parse = |element: &View<'_>| {
-        let algorithm = Algorithm::named(element.content()?);
+        let algorithm = algorithm_named(element.content()?);
         if algorithm.is_none() {
-            element.invalid(&Algorithm::ALL.map(Algorithm::name).join(" or "));
+            element.invalid(&ALGORITHMS.map(algorithm_name).join(" or "));
         }
         algorithm
     };

@@ -1,15 +1,22 @@
 //! `<listeners>`: the ports that MQTT clients connect to.
 
+mod origins;
+mod rules;
+
 use std::collections::{HashMap, HashSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
+use std::time::Duration;
 
-use super::{NO_EFFECT, listener_options, tls};
-use crate::Level;
+pub use origins::AllowedOrigins;
+pub(super) use rules::section;
+
+use super::tls;
 use crate::limits::NAME_LEN_MAX;
+use crate::mount_point::MountPoint;
 use crate::render::Summary;
-use crate::schema::{Rule, Section, View, path};
-use crate::settings::{ClientAuthentication, Settings, TlsSettings};
+use crate::schema::{View, path};
+use crate::settings::{ClientAuthentication, Network, Settings, TlsSettings};
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct ListenerSettings {
@@ -25,7 +32,69 @@ pub struct ListenerSettings {
     pub proxy_protocol: bool,
     /// `None` if the protection is off.
     pub connect_overload: Option<ConnectOverload>,
+    pub topic_grammar: TopicGrammar,
+    /// Whether a listener on `::` refuses IPv4.
+    pub ipv6_only: bool,
+    /// The peers that may send a PROXY header or `X-Forwarded-For`. If there is none, any peer may
+    /// send the former and none the latter.
+    pub trusted_proxies: Vec<Network>,
+    /// Whether the common name in a trusted proxy's PROXY header counts as a verified certificate.
+    pub proxies_authenticate: bool,
+    /// The time between WebSocket pings. `None` sends none.
+    pub ping_interval: Option<Duration>,
+    pub mount_point: Option<MountPoint>,
+    /// Whether a client ID names the same session under every prefix.
+    pub shares_client_ids: bool,
+    /// The most connections with one prefix in the cluster.
+    pub connections_per_mount_point_max: Option<usize>,
+    pub allowed_origins: AllowedOrigins,
 }
+
+/// The listener of a file that configures none.
+impl Default for ListenerSettings {
+    fn default() -> Self {
+        Self {
+            kind: ListenerKind::Tcp,
+            name: DEFAULT_NAME.to_owned(),
+            bind_address: Ipv4Addr::UNSPECIFIED.into(),
+            port: 1883,
+            tls: None,
+            proxy_protocol: false,
+            connect_overload: Some(ConnectOverload::SPARE_CPU),
+            topic_grammar: TopicGrammar::default(),
+            ipv6_only: false,
+            trusted_proxies: Vec::new(),
+            proxies_authenticate: false,
+            ping_interval: None,
+            mount_point: None,
+            shares_client_ids: false,
+            connections_per_mount_point_max: None,
+            allowed_origins: AllowedOrigins::default(),
+        }
+    }
+}
+
+impl ListenerSettings {
+    pub fn is_trusted_proxy(&self, peer: IpAddr) -> bool {
+        self.trusted_proxies
+            .iter()
+            .any(|network| network.contains(peer))
+    }
+}
+
+/// How a listener interprets topics.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum TopicGrammar {
+    #[default]
+    Mqtt,
+    /// The first level selects a KubeMQ pattern.
+    Kubemq,
+}
+
+const GRAMMARS: &[(&str, TopicGrammar); 2] = &[
+    ("mqtt", TopicGrammar::Mqtt),
+    ("kubemq", TopicGrammar::Kubemq),
+];
 
 /// A listener's limit on new connections: a token bucket. Without a configured limit, the rate is
 /// infinite, and the node admits connections as fast as its spare CPU allows.
@@ -38,8 +107,7 @@ pub struct ConnectOverload {
 }
 
 impl ConnectOverload {
-    /// The default. Its burst is that of 0.2.0, so that a program that sets only `rate` still gets
-    /// a limit.
+    /// The default.
     pub const SPARE_CPU: Self = Self {
         rate: f64::INFINITY,
         burst: 2.0 * RATE_WITH_BURST_ONLY,
@@ -55,99 +123,19 @@ pub enum ListenerKind {
     },
 }
 
-pub(super) const ALL: &[&str] = &[
+const ALL: &[&str] = &[
     "tcp-listener",
     "tls-tcp-listener",
     "websocket-listener",
     "tls-websocket-listener",
 ];
-pub(super) const WEBSOCKET: &[&str] = &["websocket-listener", "tls-websocket-listener"];
+const WEBSOCKET: &[&str] = &["websocket-listener", "tls-websocket-listener"];
 pub(super) const WITH_TLS: &[&str] = &["tls-tcp-listener", "tls-websocket-listener"];
 
 const DEFAULT_SUBPROTOCOLS: [&str; 2] = ["mqttv3.1", "mqtt"];
-/// The listener of a file that configures none.
-const DEFAULT_PORT: u16 = 1883;
 const DEFAULT_NAME: &str = "tcp-listener-1883";
 /// The connect rate of a listener that sets only a burst size. It is HiveMQ's default.
 const RATE_WITH_BURST_ONLY: f64 = 500.0;
-
-pub(super) fn section() -> Section {
-    let kinds = [
-        Rule::group("tcp-listener", "MQTT over TCP."),
-        Rule::group(
-            "tls-tcp-listener",
-            "MQTT over TLS. Needs a `<tls>` block; see [TLS](#tls).",
-        ),
-        Rule::group("websocket-listener", "MQTT over WebSocket."),
-        Rule::group(
-            "tls-websocket-listener",
-            "MQTT over secure WebSocket. Needs a `<tls>` block.",
-        ),
-    ];
-    let common = [
-        Rule::port("*/port", "The port. 0 selects any free port.").if_absent("required"),
-        Rule::address(
-            "*/bind-address",
-            "0.0.0.0",
-            "The local address to listen on. `0.0.0.0` and `::` mean all interfaces.",
-        ),
-        Rule::text(
-            "*/name",
-            "The name in logs, metrics and File RBAC. A duplicate gets the suffix `-1`, with a warning.",
-        )
-        .if_absent("type and port, such as `tcp-listener-1883`"),
-        Rule::flag(
-            "*/proxy-protocol",
-            false,
-            "Takes the client address from a PROXY header (version 1 or 2). Use it only if nothing but the load balancer can reach the listener.",
-        ),
-        Rule::flag(
-            "*/connect-overload-protection/enabled",
-            true,
-            "Delays new connections during a connect storm.",
-        ),
-        Rule::rate(
-            "*/connect-overload-protection/connect-rate",
-            "New connections per second on this listener.",
-        )
-        .if_absent(format!(
-            "as spare CPU allows, or {RATE_WITH_BURST_ONLY} if a burst size is set"
-        )),
-        Rule::number(
-            "*/connect-overload-protection/connect-burst-size",
-            1..=i64::MAX,
-            "Connections accepted in one burst.",
-        )
-        .if_absent("twice the rate"),
-    ];
-    let websocket = [
-        Rule::word(
-            "*/path",
-            "WebSocket only: the exact path of the upgrade request, or `*` for any path.",
-        )
-        .format("*name* that starts with `/`, without `?` or `#`")
-        .default("/mqtt"),
-        Rule::text(
-            "*/subprotocols/subprotocol",
-            "WebSocket only: an accepted subprotocol.",
-        )
-        .format("an RFC 6455 token")
-        .repeated()
-        .if_absent(format!("`{}`", DEFAULT_SUBPROTOCOLS.join("`, `"))),
-        Rule::flag("*/allow-extensions", false, "WebSocket only.")
-            .notice(Level::Warning, NO_EFFECT)
-            .unless("false"),
-    ];
-    let intro = "The ports that MQTT clients connect to. Without any, the node serves TCP on 0.0.0.0:1883, as HiveMQ does. \
-                 Without an authenticator, a listener that other machines can reach requires `security/allow-anonymous`, so that a broker is never open by accident.";
-    Section::new("listeners", "Listeners", intro)
-        .rules(kinds.map(|rule| rule.repeated().hivemq()))
-        .rules(common.map(|rule| rule.each(ALL).hivemq()))
-        .rules(websocket.map(|rule| rule.each(WEBSOCKET).hivemq()))
-        .rules(listener_options::rules())
-        .examples(EXAMPLE, MISTAKES)
-        .prints(print)
-}
 
 /// Returns the elements of the listeners, in the order of [`Settings::listeners`].
 pub(crate) fn elements<'a>(root: &View<'a>) -> Vec<View<'a>> {
@@ -195,27 +183,21 @@ pub(super) fn read(root: &View<'_>) -> Vec<ListenerSettings> {
 }
 
 fn default_listener(listeners: &View<'_>) -> ListenerSettings {
-    let bind_address = IpAddr::from(Ipv4Addr::UNSPECIFIED);
+    let listener = ListenerSettings::default();
+    let ListenerSettings {
+        bind_address, port, ..
+    } = listener;
     listeners.warning(format!(
-        "no listener is configured; using TCP on {bind_address}:{DEFAULT_PORT}, as HiveMQ does"
+        "no listener is configured; using TCP on {bind_address}:{port}, as HiveMQ does"
     ));
-    listeners.serves_clients_on(bind_address, DEFAULT_PORT);
-    ListenerSettings {
-        kind: ListenerKind::Tcp,
-        name: DEFAULT_NAME.to_owned(),
-        bind_address,
-        port: DEFAULT_PORT,
-        tls: None,
-        proxy_protocol: false,
-        connect_overload: connect_overload(
-            &listeners.at("tcp-listener/connect-overload-protection"),
-        ),
-    }
+    listeners.serves_clients_on(bind_address, port);
+    listener
 }
 
 fn listener(view: &View<'_>, names: &mut Names) -> ListenerSettings {
     let element = path::name(view.path());
-    let kind = if WEBSOCKET.contains(&element) {
+    let is_websocket = WEBSOCKET.contains(&element);
+    let kind = if is_websocket {
         websocket(view)
     } else {
         ListenerKind::Tcp
@@ -228,7 +210,7 @@ fn listener(view: &View<'_>, names: &mut Names) -> ListenerSettings {
     let port = view.optional("port").unwrap_or(0);
     let name = names.unique(view, format!("{element}-{port}"));
     let tls = if WITH_TLS.contains(&element) {
-        tls::read(view).map(Arc::new)
+        with_tls(view).map(Arc::new)
     } else {
         None
     };
@@ -241,16 +223,61 @@ fn listener(view: &View<'_>, names: &mut Names) -> ListenerSettings {
             .error("needs an IPv6 <bind-address>, such as ::; set one, or remove this element");
     }
     view.add_endpoint(bind_address, port, !needs_certificate, ipv6_only);
-    let connect_overload = connect_overload(&view.at("connect-overload-protection"));
-    ListenerSettings {
+    let mut listener = ListenerSettings {
         kind,
         name,
         bind_address,
         port,
         tls,
         proxy_protocol: view.flag("proxy-protocol"),
-        connect_overload,
+        connect_overload: connect_overload(&view.at("connect-overload-protection")),
+        topic_grammar: view.choice("topic-grammar", GRAMMARS),
+        ipv6_only,
+        mount_point: MountPoint::read(&view.at("mount-point")),
+        shares_client_ids: view.flag("share-client-ids"),
+        connections_per_mount_point_max: view.optional("max-connections-per-mount-point"),
+        trusted_proxies: Network::read_trusted_proxies(view),
+        proxies_authenticate: view.flag("trusted-proxies/authenticate-clients"),
+        ping_interval: None,
+        allowed_origins: AllowedOrigins::All,
+    };
+    if is_websocket {
+        listener.allowed_origins = AllowedOrigins::read(&view.at("allowed-origins"));
+        listener.ping_interval = view
+            .optional("ping-interval")
+            .filter(|seconds| *seconds > 0)
+            .map(Duration::from_secs);
     }
+    if listener.connections_per_mount_point_max.is_some() && !view.at("mount-point").exists() {
+        view.at("max-connections-per-mount-point")
+            .error("has no effect; add <mount-point> to the listener, or remove this element");
+    }
+    let proxies = view.at("trusted-proxies");
+    let needs_header = listener.proxies_authenticate || !is_websocket;
+    if !proxies.all("proxy").is_empty() && needs_header && !listener.proxy_protocol {
+        proxies.error(
+            "has no effect without the PROXY protocol; add <proxy-protocol>true</proxy-protocol> to the listener",
+        );
+    }
+    listener
+}
+
+/// Reads a `<tls>` block, with the elements that only MQTT listeners have.
+fn with_tls(listener: &View<'_>) -> Option<TlsSettings> {
+    let truststore = listener.at("tls/truststore");
+    let requires_current_crl = truststore.flag("require-current-crl");
+    if requires_current_crl && !truststore.at("crl").exists() {
+        truststore
+            .at("require-current-crl")
+            .error("there is no revocation list; add <crl>..</crl>, or remove this element");
+    }
+    let has_record_size = listener.at("tls/max-record-size").exists();
+    Some(TlsSettings {
+        record_size_max: has_record_size.then(|| listener.get("tls/max-record-size")),
+        requires_current_crl,
+        requires_valid_root: truststore.flag("require-valid-root"),
+        ..tls::read(listener)?
+    })
 }
 
 /// As in HiveMQ, the protection is on even if the element is absent.
@@ -380,31 +407,41 @@ fn print(settings: &Settings, out: &mut Summary) {
     }
 }
 
-const EXAMPLE: &str = "\
-<listeners>
-  <tcp-listener>
-    <port>1883</port>
-    <bind-address>127.0.0.1</bind-address>
-    <name>sensors</name>
-    <connect-overload-protection>
-      <connect-rate>200</connect-rate>
-      <connect-burst-size>1000</connect-burst-size>
-    </connect-overload-protection>
-  </tcp-listener>
-  <websocket-listener>
-    <port>8000</port>
-    <bind-address>127.0.0.1</bind-address>
-    <path>/mqtt</path>
-    <subprotocols><subprotocol>mqtt</subprotocol></subprotocols>
-  </websocket-listener>
-</listeners>";
-
-const MISTAKES: &[&str] = &[
-    "<hivemq/>",
-    "<hivemq><listeners><tcp-listener><bind-address>127.0.0.1</bind-address></tcp-listener></listeners></hivemq>",
-    "<hivemq><listeners><tcp-listener><port>1883</port></tcp-listener></listeners></hivemq>",
-    "<hivemq><listeners><tcp-listener><port>1883</port><bind-address>my-host</bind-address></tcp-listener></listeners></hivemq>",
-    "<hivemq><listeners><tcp-listener><port>1883</port><bind-address>::1</bind-address></tcp-listener>\
-         <websocket-listener><port>1883</port><bind-address>::1</bind-address></websocket-listener></listeners></hivemq>",
-    "<hivemq><listeners><websocket-listener><port>8000</port><bind-address>::1</bind-address><path>mqtt</path></websocket-listener></listeners></hivemq>",
-];
+/// Prints the further elements of a listener, as far as the file has them.
+pub(crate) fn print_written(listener: &View<'_>, name: &str, out: &mut Summary) {
+    for relative in [
+        "topic-grammar",
+        "mount-point",
+        "share-client-ids",
+        "max-connections-per-mount-point",
+        "ipv6-only",
+        "tls/max-record-size",
+        "tls/truststore/require-valid-root",
+        "tls/truststore/require-current-crl",
+        "allowed-origins/origin",
+        "ping-interval",
+        "trusted-proxies/proxy",
+        "trusted-proxies/authenticate-clients",
+    ] {
+        // Some elements belong to only some kinds of listener.
+        if listener
+            .schema()
+            .find(&path::join(listener.path(), relative))
+            .is_none()
+        {
+            continue;
+        }
+        let parent = match path::parent(relative) {
+            "" => listener.clone(),
+            parent => listener.at(parent),
+        };
+        for value in parent
+            .all(path::name(relative))
+            .iter()
+            .filter_map(View::effective)
+        {
+            out.heading(&format!("listener {name}"));
+            out.line(relative, value);
+        }
+    }
+}

@@ -8,12 +8,11 @@ pub(crate) mod cluster;
 pub(crate) mod discovery;
 pub(crate) mod environment;
 pub(crate) mod event_log;
-pub(crate) mod exposure;
+mod exposure;
 pub(crate) mod http;
 mod ignored;
 mod jwt;
 pub(crate) mod keep_alive;
-pub(crate) mod listener_options;
 pub(crate) mod listeners;
 pub(crate) mod mqtt;
 pub(crate) mod node_tls;
@@ -30,8 +29,9 @@ mod tls_blocks;
 pub(crate) mod topic_access;
 pub(crate) mod unstable_clients;
 
+use crate::mosquitto;
 use crate::schema::{Section, View};
-use crate::settings::Settings;
+use crate::settings::{ListenerKind, Settings};
 
 const U16_MAX: i64 = u16::MAX as i64;
 const U32_MAX: i64 = u32::MAX as i64;
@@ -60,6 +60,9 @@ pub(crate) fn all() -> Vec<Section> {
         event_log::section(),
         addons::section(),
         ignored::section(),
+        resources::section(),
+        mosquitto::section(),
+        shared_subscriptions::section(),
     ]
 }
 
@@ -79,12 +82,39 @@ pub(crate) fn read(root: &View<'_>) -> Settings {
         addons: addons::read(&root.at("mqtt-addons")),
         // `declared` reads these from a separate file.
         declared_shared_subscriptions: Vec::new(),
+        rest_api: rest_api::read(root),
+        resources: resources::read(&root.at("resources")),
+        shared_subscriptions: shared_subscriptions::read(&root.at(shared_subscriptions::BASE)),
+        topic_access: topic_access::read(root, &listeners),
+        mosquitto_access: mosquitto::read(&root.at("mosquitto-access")),
         listeners,
     };
     if settings.cluster.enabled {
         mqtt::advise_grace_period(&root.at("mqtt"));
     }
     settings
+}
+
+/// Completes and checks what depends on who may log in. An extension can change that, so this
+/// follows the reading of extensions.
+pub(crate) fn finish(root: &View<'_>, settings: &mut Settings) {
+    let Settings {
+        listeners,
+        security,
+        mosquitto_access,
+        ..
+    } = settings;
+    exposure::check(root, security);
+    for listener in &mut *listeners {
+        if listener.kind != ListenerKind::Tcp
+            && exposure::needs_no_secret(security, mosquitto_access, listener)
+        {
+            listener.allowed_origins.restrict(listener.bind_address);
+        }
+    }
+    topic_access::warn_of_unverified_names(root, listeners, |listener| {
+        security.authentication.has_authenticator() && !mosquitto_access.accepts_any_name(listener)
+    });
 }
 
 #[cfg(test)]

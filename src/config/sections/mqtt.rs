@@ -35,6 +35,31 @@ pub struct MqttSettings {
     pub retained_bytes_max: u64,
     pub max_queue_size: u32,
     pub discard_oldest: bool,
+    pub queues: QueueSettings,
+}
+
+/// What happens when a queue is full, or its subscriber is away.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct QueueSettings {
+    /// The strategy is `reject`.
+    pub reject_when_full: bool,
+    pub backpressure: Backpressure,
+    pub max_in_flight: Option<u16>,
+    pub grace_period_s: u32,
+    /// How long a shared subscription keeps its queue without members.
+    pub member_wait_s: u32,
+}
+
+impl Default for QueueSettings {
+    fn default() -> Self {
+        Self {
+            reject_when_full: false,
+            backpressure: Backpressure::Auto,
+            max_in_flight: None,
+            grace_period_s: 0,
+            member_wait_s: MEMBER_WAIT_DEFAULT_S,
+        }
+    }
 }
 
 /// `<mqtt><server-reference>`: the server that this node redirects clients to.
@@ -67,16 +92,16 @@ const DISCARD_OLDEST: &[(&str, bool); 3] = &[
     ("discard-oldest", true),
     (REJECT, false),
 ];
-pub(crate) const STRATEGY: &str = "queued-messages/strategy";
-pub(crate) const REJECT: &str = "reject";
-pub(crate) const BACKPRESSURE: &str = "queued-messages/backpressure";
-pub(crate) const GRACE_PERIOD: &str = "queued-messages/grace-period";
-pub(crate) const MAX_IN_FLIGHT: &str = "queued-messages/max-in-flight";
+const STRATEGY: &str = "queued-messages/strategy";
+const REJECT: &str = "reject";
+pub(super) const BACKPRESSURE: &str = "queued-messages/backpressure";
+pub(super) const GRACE_PERIOD: &str = "queued-messages/grace-period";
+pub(super) const MAX_IN_FLIGHT: &str = "queued-messages/max-in-flight";
 const MAX_IN_FLIGHT_ABSENT: &str = "50, or a larger Receive Maximum up to the queue limit";
-pub(crate) const MEMBER_WAIT: &str = "shared-subscriptions/member-wait";
+pub(super) const MEMBER_WAIT: &str = "shared-subscriptions/member-wait";
 /// Without a grace period.
-pub(crate) const MEMBER_WAIT_DEFAULT_S: u32 = 60;
-pub(crate) const BACKPRESSURE_MODES: &[(&str, Backpressure); 3] = &[
+const MEMBER_WAIT_DEFAULT_S: u32 = 60;
+const BACKPRESSURE_MODES: &[(&str, Backpressure); 3] = &[
     ("auto", Backpressure::Auto),
     ("always", Backpressure::Always),
     ("off", Backpressure::Off),
@@ -269,9 +294,8 @@ fn messaging_rules() -> Vec<Rule> {
         )
         .if_absent("the grace period, or 60 without one")
         .unit("s")
-        // `Settings` lacks this value, so nodes cannot compare it.
         .per_node()
-        .prints_effective(|e, out| out.value(e.resources.member_wait_s)),
+        .prints(|s| s.mqtt.queues.member_wait_s),
         Rule::number(
             "quality-of-service/max-qos",
             0..=2,
@@ -313,28 +337,29 @@ fn messaging_rules() -> Vec<Rule> {
         .hivemq()
         .prints(|s| s.mqtt.max_queue_size),
         Rule::choice(
-            "queued-messages/strategy",
+            STRATEGY,
             DISCARD_OLDEST,
             "Whether a full queue drops the new or the oldest message. Either is reported on `$dropped`. With `reject`, which \
              HiveMQ lacks, a full stored queue drops the new message and its publisher gets Quota exceeded (0x97).",
         )
         .hivemq()
-        .prints_effective(|e, out| {
-            out.value(if e.resources.reject_when_full {
+        .prints(|s| {
+            if s.mqtt.queues.reject_when_full {
                 REJECT
             } else {
-                word(DISCARD_OLDEST, &e.settings.mqtt.discard_oldest)
-            });
-        }),
+                word(DISCARD_OLDEST, &s.mqtt.discard_oldest)
+            }
+        })
+        // Nodes of 0.6.0 report `reject` as `discard`.
+        .compares(|s| word(DISCARD_OLDEST, &s.mqtt.discard_oldest)),
         Rule::choice(
             BACKPRESSURE,
             BACKPRESSURE_MODES,
             "When publishers [wait for a full subscriber](queues.md#backpressure). `auto`: for at most 2 s if another \
              receiver has room. `always`: as long as it makes progress. `off`: never, as in HiveMQ and Mosquitto.",
         )
-        // `Settings` lacks this value and the next, so nodes cannot compare them.
         .per_node()
-        .prints_effective(|e, out| out.value(word(BACKPRESSURE_MODES, &e.resources.backpressure))),
+        .prints(|s| word(BACKPRESSURE_MODES, &s.mqtt.queues.backpressure)),
         Rule::number(
             GRACE_PERIOD,
             0..=604_800,
@@ -344,7 +369,7 @@ fn messaging_rules() -> Vec<Rule> {
         .default(0)
         .unit("s")
         .per_node()
-        .prints_effective(|e, out| out.value(e.resources.grace_period_s)),
+        .prints(|s| s.mqtt.queues.grace_period_s),
         Rule::number(
             MAX_IN_FLIGHT,
             1..=U16_MAX,
@@ -353,10 +378,7 @@ fn messaging_rules() -> Vec<Rule> {
         )
         .if_absent(MAX_IN_FLIGHT_ABSENT)
         .per_node()
-        .prints_effective(|e, out| match e.resources.max_in_flight {
-            Some(max) => out.value(max),
-            None => out.value(MAX_IN_FLIGHT_ABSENT),
-        }),
+        .prints_or(MAX_IN_FLIGHT_ABSENT, |s| s.mqtt.queues.max_in_flight),
     ]
 }
 
@@ -382,7 +404,23 @@ pub(super) fn read(mqtt: &View<'_>) -> MqttSettings {
         retained_messages_max: mqtt.get("retained-messages/max-messages"),
         retained_bytes_max: mqtt.get("retained-messages/max-bytes"),
         max_queue_size: mqtt.get("queued-messages/max-queue-size"),
-        discard_oldest: mqtt.choice("queued-messages/strategy", DISCARD_OLDEST),
+        discard_oldest: mqtt.choice(STRATEGY, DISCARD_OLDEST),
+        queues: queues(mqtt),
+    }
+}
+
+fn queues(mqtt: &View<'_>) -> QueueSettings {
+    let grace_period_s = mqtt.get(GRACE_PERIOD);
+    let member_wait_s = match grace_period_s {
+        0 => MEMBER_WAIT_DEFAULT_S,
+        seconds => seconds,
+    };
+    QueueSettings {
+        reject_when_full: mqtt.at(STRATEGY).effective().as_deref() == Some(REJECT),
+        backpressure: mqtt.choice(BACKPRESSURE, BACKPRESSURE_MODES),
+        max_in_flight: mqtt.optional(MAX_IN_FLIGHT),
+        grace_period_s,
+        member_wait_s: mqtt.optional(MEMBER_WAIT).unwrap_or(member_wait_s),
     }
 }
 

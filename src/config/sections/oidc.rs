@@ -3,7 +3,7 @@
 use url::Url;
 
 use super::authentication;
-use crate::jwt::{Algorithm, JwtSettings, KeySources, TokenFrom, WithoutPermissions};
+use crate::jwt::{ALGORITHMS, Algorithm, JwtSettings, KeySources, TokenFrom, WithoutPermissions};
 use crate::render::{MASK, Summary};
 use crate::schema::{Rule, Section, View};
 use crate::settings::Secret;
@@ -46,11 +46,11 @@ impl OidcSettings {
         let has_public_key = |algorithm: &Algorithm| {
             !matches!(
                 algorithm,
-                Algorithm::Hs256 | Algorithm::Hs384 | Algorithm::Hs512
+                Algorithm::HS256 | Algorithm::HS384 | Algorithm::HS512
             )
         };
         JwtSettings {
-            algorithms: Algorithm::ALL.into_iter().filter(has_public_key).collect(),
+            algorithms: ALGORITHMS.into_iter().filter(has_public_key).collect(),
             leeway_s: LEEWAY_S,
             expiry_required: true,
             issuers: vec![self.issuer.clone()],
@@ -350,7 +350,7 @@ const MISTAKES: &[&str] = &[
 #[cfg(test)]
 mod tests {
     use crate::Schema;
-    use crate::settings::{ApiAccess, RestApiSettings};
+    use crate::settings::ApiAccess;
 
     const MINIMAL: &str = "<issuer>https://login.example</issuer><client-id>mq</client-id><operator>admins</operator>";
 
@@ -363,7 +363,7 @@ mod tests {
             .parse(xml.as_bytes(), "c.xml", &|_| None)
             .map_err(|errors| errors.to_string())?;
         assert!(!config.render().contains("s3cret"));
-        Ok(config.section::<RestApiSettings>().unwrap().access.clone())
+        Ok(config.loaded.settings.rest_api.access)
     }
 
     #[test]

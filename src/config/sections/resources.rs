@@ -1,12 +1,6 @@
 //! `<resources>`: the limits of memory and disk, the threads, and the byte limits of queues.
-//!
-//! [`Settings`](crate::Settings) cannot gain a field, so this is a [`CustomSection`].
 
-use super::mqtt::{
-    BACKPRESSURE, BACKPRESSURE_MODES, Backpressure, GRACE_PERIOD, MAX_IN_FLIGHT, MEMBER_WAIT,
-    MEMBER_WAIT_DEFAULT_S, REJECT, STRATEGY,
-};
-use crate::schema::{CustomSection, Rule, Section, View, value};
+use crate::schema::{Rule, Section, View, value};
 
 const KIB: u64 = 1024;
 const MIB: u64 = 1024 * KIB;
@@ -80,37 +74,11 @@ pub struct ResourceSettings {
     pub stored_max_bytes: Option<u64>,
     /// For each in-memory queue.
     pub memory_queue_max_bytes: Option<u64>,
-    /// `<mqtt/queued-messages/strategy>` is `reject`. A file with that value always has these
-    /// settings, even without `<resources>`.
-    pub reject_when_full: bool,
-    /// Likewise from `<mqtt/queued-messages>`.
-    pub backpressure: Backpressure,
-    pub max_in_flight: Option<u16>,
-    pub grace_period_s: u32,
-    /// From `<mqtt/shared-subscriptions>`.
-    pub member_wait_s: u32,
 }
 
 impl ResourceSettings {
     /// An arbiter index must fit into the lowest byte of a connection number.
     pub const THREADS_MAX: u16 = 64;
-
-    /// Adds the values of `<mqtt>` that `Settings` has no field for.
-    pub(crate) fn with_queue_settings(self, mqtt: &View<'_>) -> Self {
-        let grace_period_s = mqtt.get(GRACE_PERIOD);
-        let member_wait_s = match grace_period_s {
-            0 => MEMBER_WAIT_DEFAULT_S,
-            seconds => seconds,
-        };
-        Self {
-            reject_when_full: mqtt.at(STRATEGY).effective().as_deref() == Some(REJECT),
-            backpressure: mqtt.choice(BACKPRESSURE, BACKPRESSURE_MODES),
-            max_in_flight: mqtt.optional(MAX_IN_FLIGHT),
-            grace_period_s,
-            member_wait_s: mqtt.optional(MEMBER_WAIT).unwrap_or(member_wait_s),
-            ..self
-        }
-    }
 }
 
 impl Default for ResourceSettings {
@@ -123,88 +91,80 @@ impl Default for ResourceSettings {
             queue_max_bytes: QUEUE_BYTES_DEFAULT,
             stored_max_bytes: None,
             memory_queue_max_bytes: None,
-            reject_when_full: false,
-            backpressure: Backpressure::Auto,
-            max_in_flight: None,
-            grace_period_s: 0,
-            member_wait_s: MEMBER_WAIT_DEFAULT_S,
         }
     }
 }
 
-impl CustomSection for ResourceSettings {
-    fn section() -> Section {
-        let rules = [
-            Rule::bytes(
-                "memory-budget",
-                16 * MIB,
-                "The memory from which the limits of messages in transit and of in-memory queues derive.",
-            )
-            .if_absent("three quarters of the cgroup limit, or of the machine's memory"),
-            Rule::text(
-                "memory-mark",
-                "The memory that stored data and connections may take before the cluster refuses new persistent sessions, \
-                 retained topics, users and channels. A percentage refers to the cgroup limit, or to the machine's memory. \
-                 With `off`, the node causes no refusal for memory, and can be killed instead.",
-            )
-            .format(MARK_VALUES)
-            .default(format!("{}%", MemoryMark::DEFAULT_PERCENT)),
-            Rule::number("threads", 1..=i64::from(Self::THREADS_MAX), "The threads that serve clients. Replication, services and password checks each get about as many, or fewer.").if_absent("one for each core; beyond two, at most one for each 96 MiB of the memory budget"),
-            Rule::bytes(
-                "disk-reserve",
-                0,
-                "The free space on the data volume below which new stored messages are refused.",
-            )
-            .if_absent("an eighth of the volume, at least 8 MiB and at most 1 GiB"),
-            Rule::bytes(
-                "queue-max-bytes",
-                KIB,
-                "The size of the stored queue of one persistent session or shared subscription.",
-            )
-            .default(QUEUE_BYTES_DEFAULT),
-            Rule::bytes(
-                "stored-max-bytes",
-                KIB,
-                "The size of all stored queues together.",
-            )
-            .if_absent("no limit"),
-            Rule::bytes(
-                "memory-queue-max-bytes",
-                KIB,
-                "The size of the QoS 1 and 2 messages, waiting or being sent, of one clean session.",
-            )
-            .if_absent("a sixteenth of the memory budget, at most 64 MiB"),
-        ];
-        Section::new("resources", "Memory and disk", INTRO)
-            .rules(rules)
-            .examples(EXAMPLE, MISTAKES)
-    }
+pub(crate) fn section() -> Section {
+    let rules = [
+        Rule::bytes(
+            "memory-budget",
+            16 * MIB,
+            "The memory from which the limits of messages in transit and of in-memory queues derive.",
+        )
+        .if_absent("three quarters of the cgroup limit, or of the machine's memory"),
+        Rule::text(
+            "memory-mark",
+            "The memory that stored data and connections may take before the cluster refuses new persistent sessions, \
+             retained topics, users and channels. A percentage refers to the cgroup limit, or to the machine's memory. \
+             With `off`, the node causes no refusal for memory, and can be killed instead.",
+        )
+        .format(MARK_VALUES)
+        .default(format!("{}%", MemoryMark::DEFAULT_PERCENT)),
+        Rule::number("threads", 1..=i64::from(ResourceSettings::THREADS_MAX), "The threads that serve clients. Replication, services and password checks each get about as many, or fewer.").if_absent("one for each core; beyond two, at most one for each 96 MiB of the memory budget"),
+        Rule::bytes(
+            "disk-reserve",
+            0,
+            "The free space on the data volume below which new stored messages are refused.",
+        )
+        .if_absent("an eighth of the volume, at least 8 MiB and at most 1 GiB"),
+        Rule::bytes(
+            "queue-max-bytes",
+            KIB,
+            "The size of the stored queue of one persistent session or shared subscription.",
+        )
+        .default(QUEUE_BYTES_DEFAULT),
+        Rule::bytes(
+            "stored-max-bytes",
+            KIB,
+            "The size of all stored queues together.",
+        )
+        .if_absent("no limit"),
+        Rule::bytes(
+            "memory-queue-max-bytes",
+            KIB,
+            "The size of the QoS 1 and 2 messages, waiting or being sent, of one clean session.",
+        )
+        .if_absent("a sixteenth of the memory budget, at most 64 MiB"),
+    ];
+    Section::new("resources", "Memory and disk", INTRO)
+        .rules(rules)
+        .examples(EXAMPLE, MISTAKES)
+}
 
-    fn read(resources: &View<'_>) -> Self {
-        let settings = Self {
-            memory_budget: resources.optional("memory-budget"),
-            memory_mark: MemoryMark::read(&resources.at("memory-mark")).unwrap_or_default(),
-            threads: resources.optional("threads"),
-            disk_reserve: resources.optional("disk-reserve"),
-            queue_max_bytes: resources.get("queue-max-bytes"),
-            stored_max_bytes: resources.optional("stored-max-bytes"),
-            memory_queue_max_bytes: resources.optional("memory-queue-max-bytes"),
-            ..Self::default()
-        };
-        if settings
-            .memory_queue_max_bytes
-            .zip(settings.memory_budget)
-            .is_some_and(|(queue, budget)| queue > budget / 3)
-        {
-            resources
-                .at("memory-queue-max-bytes")
-                .warning(
-                    "is more than the third of <memory-budget> that all in-memory queues share, so no queue can reach it; \
-                     lower it or raise the budget",
-                );
-        }
-        settings
+pub(crate) fn read(resources: &View<'_>) -> ResourceSettings {
+    let settings = ResourceSettings {
+        memory_budget: resources.optional("memory-budget"),
+        memory_mark: MemoryMark::read(&resources.at("memory-mark")).unwrap_or_default(),
+        threads: resources.optional("threads"),
+        disk_reserve: resources.optional("disk-reserve"),
+        queue_max_bytes: resources.get("queue-max-bytes"),
+        stored_max_bytes: resources.optional("stored-max-bytes"),
+        memory_queue_max_bytes: resources.optional("memory-queue-max-bytes"),
+    };
+    if settings
+        .memory_queue_max_bytes
+        .zip(settings.memory_budget)
+        .is_some_and(|(queue, budget)| queue > budget / 3)
+    {
+        resources
+            .at("memory-queue-max-bytes")
+            .warning(
+                "is more than the third of <memory-budget> that all in-memory queues share, so no queue can reach it; \
+                 lower it or raise the budget",
+            );
     }
+    settings
 }
 
 const INTRO: &str = "Limits of one node. A size is a number of bytes, or a number with a unit: `kB`, `MB`, `GB` and `TB` are powers \
@@ -224,18 +184,19 @@ const MISTAKES: &[&str] = &["<resources><memory-budget>512</memory-budget></reso
 mod tests {
     use super::*;
     use crate::render::line;
+    use crate::sections::mqtt::{
+        BACKPRESSURE, Backpressure, GRACE_PERIOD, MAX_IN_FLIGHT, MEMBER_WAIT, QueueSettings,
+    };
     use crate::{Config, ConfigErrors, Schema};
 
     fn load(inside: &str) -> Result<Config, ConfigErrors> {
         let listener = "<listeners><tcp-listener><port>1883</port><bind-address>127.0.0.1</bind-address></tcp-listener></listeners>";
         let text = format!("<hivemq>{listener}<resources>{inside}</resources></hivemq>");
-        Schema::new()
-            .with::<ResourceSettings>()
-            .parse(text.as_bytes(), "c.xml", &|_| None)
+        Schema::new().parse(text.as_bytes(), "c.xml", &|_| None)
     }
 
     fn read(inside: &str) -> ResourceSettings {
-        *load(inside).unwrap().section().unwrap()
+        load(inside).unwrap().loaded.settings.resources
     }
 
     #[test]
@@ -294,18 +255,11 @@ mod tests {
         ] {
             let text = format!("<hivemq>{listener}{reject}{resources}</hivemq>");
             let config = Schema::new()
-                .with::<ResourceSettings>()
                 .parse(text.as_bytes(), "c.xml", &|_| None)
                 .unwrap();
-            assert_eq!(
-                config.section(),
-                Some(&ResourceSettings {
-                    queue_max_bytes,
-                    reject_when_full: true,
-                    ..Default::default()
-                })
-            );
-            assert!(!config.loaded.settings.mqtt.discard_oldest);
+            let settings = &config.loaded.settings;
+            assert_eq!(settings.resources.queue_max_bytes, queue_max_bytes);
+            assert!(settings.mqtt.queues.reject_when_full && !settings.mqtt.discard_oldest);
             assert!(config.render().lines().any(|line| {
                 line.split_whitespace()
                     .eq(["queued-messages/strategy", "reject"])
@@ -321,17 +275,15 @@ mod tests {
                  </listeners><mqtt><queued-messages><backpressure>{mode}</backpressure><max-in-flight>{max}</max-in-flight>\
                  </queued-messages></mqtt></hivemq>"
             );
-            Schema::new()
-                .with::<ResourceSettings>()
-                .parse(text.as_bytes(), "c.xml", &|_| None)
+            Schema::new().parse(text.as_bytes(), "c.xml", &|_| None)
         };
         let config = parse("off", "65535").unwrap();
-        let expected = ResourceSettings {
+        let expected = QueueSettings {
             backpressure: Backpressure::Off,
             max_in_flight: Some(65_535),
             ..Default::default()
         };
-        assert_eq!(config.section(), Some(&expected));
+        assert_eq!(config.loaded.settings.mqtt.queues, expected);
         assert!(config.render().contains(
             &(line(BACKPRESSURE, "off")
                 + &line(GRACE_PERIOD, "0 s")
@@ -356,11 +308,10 @@ mod tests {
                  </listeners><mqtt>{mqtt}</mqtt><resources/></hivemq>"
             );
             let config = Schema::new()
-                .with::<ResourceSettings>()
                 .parse(text.as_bytes(), "c.xml", &|_| None)
                 .unwrap();
-            let resources = config.section::<ResourceSettings>().unwrap();
-            assert_eq!(resources.member_wait_s, seconds, "{mqtt}");
+            let queues = config.loaded.settings.mqtt.queues;
+            assert_eq!(queues.member_wait_s, seconds, "{mqtt}");
             let printed = line(MEMBER_WAIT, format!("{seconds} s"));
             assert!(config.render().contains(&printed), "{}", config.render());
         }

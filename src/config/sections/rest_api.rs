@@ -10,7 +10,7 @@ use super::oidc::{self, OidcSettings};
 use super::tls;
 use crate::rbac::{Hash, Password};
 use crate::render::Summary;
-use crate::schema::{CustomSection, Rule, Section, View};
+use crate::schema::{Rule, Section, View};
 use crate::settings::{Network, Secret, TlsSettings};
 use crate::web;
 
@@ -97,8 +97,7 @@ const ANONYMOUS_ROLES: &[(&str, Option<ApiRole>); 3] = &[
     ("operator", Some(ApiRole::Operator)),
 ];
 
-/// The section is built in. This only makes it available through `Config::section`.
-impl CustomSection for RestApiSettings {
+impl RestApiSettings {
     fn section() -> Section {
         let role = "A viewer may read. An operator may also make changes and download files.";
         let access = [
@@ -217,13 +216,15 @@ pub(super) fn section() -> Section {
     RestApiSettings::section()
 }
 
-/// Reads the settings, and prints them for `config check`.
-pub(crate) fn read(root: &View<'_>, out: &mut Summary) -> RestApiSettings {
-    let api = root.at("rest-api");
-    let settings = RestApiSettings {
+pub(super) fn read(root: &View<'_>) -> RestApiSettings {
+    RestApiSettings {
         audit_log: root.flag("security/rest-api-audit-log/enabled"),
-        ..RestApiSettings::read(&api)
-    };
+        ..RestApiSettings::read(&root.at("rest-api"))
+    }
+}
+
+/// Prints the settings for `config check`.
+pub(crate) fn print(api: &View<'_>, settings: &RestApiSettings, out: &mut Summary) {
     if settings.enabled {
         let ApiAccess {
             authentication,
@@ -279,7 +280,6 @@ pub(crate) fn read(root: &View<'_>, out: &mut Summary) -> RestApiSettings {
         out.line("trace-max-bytes", settings.trace_max_bytes);
         out.line("audit-log", settings.audit_log);
     }
-    settings
 }
 
 fn https(listener: &View<'_>) -> Option<HttpsListenerSettings> {
@@ -456,7 +456,7 @@ mod tests {
             .parse(xml.as_bytes(), "c.xml", &|_| None)
             .map_err(|errors| errors.to_string())?;
         assert!(!config.render().contains("s3cret"));
-        Ok(config.section::<RestApiSettings>().unwrap().clone())
+        Ok(config.loaded.settings.rest_api)
     }
 
     fn users(inside: &str) -> String {

@@ -17,6 +17,7 @@ pub struct SecuritySettings {
     pub authentication: AuthenticationSettings,
     /// `None` if flapping detection is off.
     pub unstable_clients: Option<UnstableClients>,
+    pub on_denied_publish: OnDeniedPublish,
 }
 
 /// What happens to a client that publishes without permission.
@@ -32,16 +33,6 @@ const ON_DENIED_PUBLISH: &[(&str, OnDeniedPublish); 2] = &[
     ("disconnect", OnDeniedPublish::Disconnect),
     ("refuse", OnDeniedPublish::Refuse),
 ];
-
-impl OnDeniedPublish {
-    pub(crate) fn read(root: &View<'_>) -> Self {
-        root.choice("security/on-denied-publish", ON_DENIED_PUBLISH)
-    }
-
-    pub(crate) fn name(self) -> &'static str {
-        word(ON_DENIED_PUBLISH, &self)
-    }
-}
 
 pub(super) fn section() -> Section {
     let rules = [
@@ -91,9 +82,7 @@ pub(super) fn section() -> Section {
         "What happens to a client that publishes without permission. With `refuse`, it stays connected and the message is \
          discarded. An MQTT 5 client gets Not authorized (0x87) in the acknowledgement.",
     )
-    // `Config::must_agree` adds it, because `Settings` lacks the value.
-    .per_node()
-    .prints_effective(|effective, out| out.value(effective.on_denied_publish.name()));
+    .prints(|s| word(ON_DENIED_PUBLISH, &s.security.on_denied_publish));
     let users_without_prefix = [
         Rule::group(
             "users-without-prefix",
@@ -125,6 +114,7 @@ pub(super) fn read(root: &View<'_>, listeners: &[ListenerSettings]) -> SecurityS
     SecuritySettings {
         authentication: authentication::read(&security.at("authentication"), listeners),
         unstable_clients: unstable_clients::read(&security.at("unstable-clients")),
+        on_denied_publish: security.choice("on-denied-publish", ON_DENIED_PUBLISH),
         allow_anonymous: authentication::allow_anonymous(&security),
         allow_empty_client_id: security.flag("allow-empty-client-id/enabled"),
         payload_format_validation: security.flag("payload-format-validation/enabled"),

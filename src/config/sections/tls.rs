@@ -31,6 +31,14 @@ pub struct TlsSettings {
     pub prefer_server_cipher_suites: bool,
     /// 0 means that only the CONNECT timeout applies.
     pub handshake_timeout_ms: u64,
+    /// The most plaintext bytes in a TLS record that the broker sends. `None` means 16,384.
+    pub record_size_max: Option<usize>,
+    /// Whether a client certificate is rejected unless its issuer has a revocation list that is
+    /// valid now.
+    pub requires_current_crl: bool,
+    /// Whether a client's chain must end at a self-signed certificate of the trust store that is
+    /// valid now.
+    pub requires_valid_root: bool,
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -38,6 +46,19 @@ pub struct StoreSettings {
     pub path: PathBuf,
     /// Empty if the store has no password.
     pub password: Secret,
+    /// The password of the private key in a JKS key store, if that differs.
+    pub key_password: Option<Secret>,
+}
+
+impl StoreSettings {
+    /// A store without a password, such as a PEM file.
+    pub fn at(path: PathBuf) -> Self {
+        Self {
+            path,
+            password: Secret::default(),
+            key_password: None,
+        }
+    }
 }
 
 /// Whether the server requests a client certificate.
@@ -255,6 +276,9 @@ pub(super) fn block(
         cipher_suites: cipher_suites(tls),
         prefer_server_cipher_suites: tls.flag("prefer-server-cipher-suites"),
         handshake_timeout_ms: tls.get("handshake-timeout"),
+        record_size_max: None,
+        requires_current_crl: false,
+        requires_valid_root: false,
     })
 }
 
@@ -334,19 +358,17 @@ pub(super) fn store(store: &View<'_>) -> Option<StoreSettings> {
     Some(StoreSettings {
         path: store.at("path").file()?,
         password: store.secret("password").unwrap_or_default(),
+        key_password: None,
     })
 }
 
 pub(super) fn with_key_password(store: StoreSettings, keystore: &View<'_>) -> StoreSettings {
-    match keystore
+    let key_password = keystore
         .secret("private-key-password")
-        .filter(|password| *password != store.password)
-    {
-        Some(password) => StoreSettings {
-            password: store.password.with_private_key_password(&password),
-            ..store
-        },
-        None => store,
+        .filter(|password| *password != store.password);
+    StoreSettings {
+        key_password,
+        ..store
     }
 }
 

@@ -8,24 +8,22 @@ use crate::client_template;
 use crate::mount_point::MountPoint;
 use crate::render::Summary;
 use crate::schema::View;
-use crate::settings::{ListenerOptions, ListenerSettings, TopicGrammar};
+use crate::settings::{ListenerSettings, TopicGrammar};
 
-#[derive(Debug)]
-pub(crate) struct TopicAccess {
-    pub(crate) has_mount_points: bool,
+#[derive(Debug, Clone, PartialEq)]
+pub struct TopicAccess {
     /// The attributes that a mount point uses.
-    pub(crate) mount_point_attributes: Vec<String>,
+    pub mount_point_attributes: Vec<String>,
     /// The attributes that a mount point or a request to the authorization service uses.
-    pub(crate) attribute_names: Vec<String>,
+    pub attribute_names: Vec<String>,
     /// `None` if any client may have no prefix. All mount points are then fixed.
-    pub(crate) users_without_prefix: Option<BTreeSet<String>>,
+    pub users_without_prefix: Option<BTreeSet<String>>,
     /// `None` if SSE is off.
     sse_mount_point: Option<String>,
     has_authorization_service: bool,
 }
 
-/// `options` are in the order of the listeners.
-pub(crate) fn read(root: &View<'_>, options: &[ListenerOptions]) -> TopicAccess {
+pub(super) fn read(root: &View<'_>, settings: &[ListenerSettings]) -> TopicAccess {
     let has_sse = enabled_sse(root).is_some();
     let of_sse = custom(root, "sse/mount-point").filter(|_| has_sse);
     let listeners = listeners::elements(root);
@@ -36,7 +34,7 @@ pub(crate) fn read(root: &View<'_>, options: &[ListenerOptions]) -> TopicAccess 
         .chain(of_sse.clone())
         .collect();
     let authorize = authentication::authorize(root);
-    refuse_kubemq(root, options, mount_points.iter().chain(&authorize));
+    refuse_kubemq(root, settings, mount_points.iter().chain(&authorize));
 
     let mount_point_attributes = attribute_names(&mount_points);
     let users_without_prefix = users_without_prefix(root);
@@ -59,7 +57,6 @@ pub(crate) fn read(root: &View<'_>, options: &[ListenerOptions]) -> TopicAccess 
         .map(|field| field.at("value"))
         .collect();
     TopicAccess {
-        has_mount_points: !mount_points.is_empty(),
         mount_point_attributes,
         users_without_prefix,
         attribute_names: attribute_names(&[mount_points, fields].concat()),
@@ -116,7 +113,7 @@ pub(crate) fn warn_of_unverified_names(
     }
 }
 
-/// Another program's schema may have no `<sse>`, or one of its own.
+/// Another crate defines `<sse>`, so a schema may lack it.
 fn enabled_sse<'a>(root: &View<'a>) -> Option<View<'a>> {
     root.schema()
         .find("sse/mount-point")
@@ -143,12 +140,12 @@ fn attribute_names(templates: &[View<'_>]) -> Vec<String> {
 /// KubeMQ's front ends accept the same logins, but neither add a prefix nor ask the service.
 fn refuse_kubemq<'a, 'b: 'a>(
     root: &View<'_>,
-    options: &[ListenerOptions],
+    listeners: &[ListenerSettings],
     elements: impl Iterator<Item = &'a View<'b>>,
 ) {
-    let other = if options
+    let other = if listeners
         .iter()
-        .any(|options| options.topic_grammar == TopicGrammar::Kubemq)
+        .any(|listener| listener.topic_grammar == TopicGrammar::Kubemq)
     {
         "<topic-grammar>kubemq</topic-grammar>"
     } else if custom(root, "kubemq/grpc").is_some() {
@@ -166,20 +163,14 @@ fn refuse_kubemq<'a, 'b: 'a>(
 impl TopicAccess {
     /// Nodes ignore a setting that only one of them has, and may give their listeners different
     /// names. So they compare both the listeners of equal name and the set of all mount points.
-    pub(crate) fn print_for_comparison(
-        &self,
-        listeners: &[(&str, &ListenerOptions)],
-        out: &mut Summary,
-    ) {
+    pub(crate) fn print_for_comparison(&self, listeners: &[ListenerSettings], out: &mut Summary) {
         out.heading("listeners");
-        out.set(
-            "mount-point",
-            listeners
-                .iter()
-                .filter_map(|(_, options)| describe(options)),
-        );
-        for (name, options) in listeners {
-            out.set(&format!("{name}/mount-point"), describe(options));
+        out.set("mount-point", listeners.iter().filter_map(describe));
+        for listener in listeners {
+            out.set(
+                &format!("{}/mount-point", listener.name),
+                describe(listener),
+            );
         }
         if let Some(mount_point) = &self.sse_mount_point {
             out.heading("sse");
@@ -201,18 +192,18 @@ impl TopicAccess {
     }
 }
 
-fn describe(options: &ListenerOptions) -> Option<String> {
-    let ids = if options.shares_client_ids {
+fn describe(listener: &ListenerSettings) -> Option<String> {
+    let ids = if listener.shares_client_ids {
         " (share-client-ids)"
     } else {
         ""
     };
-    let limit = options
+    let limit = listener
         .connections_per_mount_point_max
         .map(|max| format!(" (max-connections-per-mount-point {max})"));
     Some(format!(
         "{}{ids}{}",
-        options.mount_point.as_ref()?,
+        listener.mount_point.as_ref()?,
         limit.unwrap_or_default()
     ))
 }

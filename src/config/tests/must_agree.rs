@@ -50,6 +50,7 @@ security/allow-empty-client-id/enabled = true
 security/payload-format-validation/enabled = false
 security/utf8-validation/enabled = true
 security/allow-request-problem-information/enabled = true
+security/on-denied-publish = disconnect
 restrictions/max-client-id-length = 65535
 restrictions/max-topic-length = 65535
 restrictions/no-connect-idle-timeout = 10000 ms
@@ -60,7 +61,14 @@ mqtt-addons/dead-messages-topic/enabled = false
 mqtt-addons/client-lifecycle-topic/enabled = false
 mqtt-addons/client-lifecycle-topic/identifier = client-id
 mqtt-addons/client-lifecycle-topic/triggers = client-connected, client-disconnected/client, client-disconnected/server, \
-client-disconnected/session-taken-over, client-disconnected/unspecified";
+client-disconnected/session-taken-over, client-disconnected/unspecified
+listeners/mount-point = none
+listeners/tcp-listener-1883/mount-point = none
+security/users-without-prefix = absent
+security/authentication/http/authorize = absent
+mqtt/shared-subscriptions/strategy = round_robin
+mqtt/shared-subscriptions/group = none
+mqtt/shared-subscriptions/queue-prefix = false";
     assert_eq!(pairs("").join("\n"), expected);
 }
 
@@ -86,6 +94,18 @@ fn other_values_are_reported_as_released_and_per_node_settings_are_not() {
         "restrictions/prevented-messages/inbound = a of any client",
     ];
     assert_eq!(found, expected);
+}
+
+#[test]
+fn values_that_0_6_0_did_not_report_make_no_difference() {
+    let found = pairs(
+        "<mqtt><queued-messages><strategy>reject</strategy><backpressure>off</backpressure>\
+         <grace-period>5</grace-period><max-in-flight>5</max-in-flight></queued-messages>\
+         <shared-subscriptions><member-wait>7</member-wait></shared-subscriptions></mqtt>\
+         <mosquitto-access><policy><allow-anonymous>true</allow-anonymous></policy></mosquitto-access>\
+         <resources><threads>1</threads></resources>",
+    );
+    assert_eq!(found, pairs(""));
 }
 
 #[test]

@@ -185,6 +185,7 @@ pub fn store(path: PathBuf, password: &str) -> StoreSettings {
     StoreSettings {
         path,
         password: Secret::new(password),
+        key_password: None,
     }
 }
 
@@ -225,5 +226,8 @@ pub fn settings(keystore: StoreSettings) -> TlsSettings {
         cipher_suites: Vec::new(),
         prefer_server_cipher_suites: false,
         handshake_timeout_ms: 10_000,
+        record_size_max: None,
+        requires_current_crl: false,
+        requires_valid_root: false,
     }
 }

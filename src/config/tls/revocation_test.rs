@@ -201,7 +201,7 @@ fn a_valid_root_is_required_only_on_request() {
     ] {
         let mut trust = Trust::new(&truststore, &[]);
         assert!(trust.admits(&client), "{case}");
-        trust.material = trust.material.requiring_valid_root(true);
+        trust.material.requires_valid_root = true;
         assert_eq!(trust.admits(&client), is_valid, "{case}");
     }
 }
@@ -210,13 +210,9 @@ fn a_valid_root_is_required_only_on_request() {
 fn no_session_is_resumed_if_the_list_must_be_current() {
     let ca = Ca::new("ca");
     for is_required in [false, true] {
-        let trust = Trust::new(&pem_of(&[&ca]), &[ca.revocation_list(&[]).as_bytes()]);
-        let config = server_config(
-            &trust.settings,
-            &trust.material.requiring_current_crl(is_required),
-            &Resumption::new(),
-        )
-        .unwrap();
+        let mut trust = Trust::new(&pem_of(&[&ca]), &[ca.revocation_list(&[]).as_bytes()]);
+        trust.material.crls.must_be_current = is_required;
+        let config = server_config(&trust.settings, &trust.material, &Resumption::new()).unwrap();
         assert_eq!(
             [
                 config.ticketer.enabled(),

@@ -43,21 +43,6 @@ pub struct Material {
 }
 
 impl Material {
-    /// Sets whether a client is rejected unless its issuer has a revocation list that is valid now.
-    #[must_use]
-    pub fn requiring_current_crl(mut self, is_required: bool) -> Self {
-        self.crls.must_be_current = is_required;
-        self
-    }
-
-    /// Sets whether a client's chain must end at a self-signed certificate of the trust store that
-    /// is valid now.
-    #[must_use]
-    pub fn requiring_valid_root(mut self, is_required: bool) -> Self {
-        self.requires_valid_root = is_required;
-        self
-    }
-
     /// The problems that do not prevent the use of the files.
     pub fn warnings(&self) -> &[TlsError] {
         &self.warnings
@@ -117,7 +102,8 @@ pub(super) fn parse(files: &Files, settings: &TlsSettings) -> Result<Material, T
             Err(_) => warnings.push((Part::Truststore, UNUSABLE_LIST)),
         }
     }
-    let crls = RevocationLists::new(crls);
+    let mut crls = RevocationLists::new(crls);
+    crls.must_be_current = settings.requires_current_crl;
     warnings.extend(
         crls.match_signers(
             &anchors
@@ -139,7 +125,7 @@ pub(super) fn parse(files: &Files, settings: &TlsSettings) -> Result<Material, T
         identity,
         anchors,
         crls,
-        requires_valid_root: false,
+        requires_valid_root: settings.requires_valid_root,
         warnings,
     })
 }
@@ -287,11 +273,8 @@ fn open_jks(
                 .take(used)
                 .map(|der| CertificateDer::from(der.to_vec())),
         );
-        let mut passwords = secret
-            .private_key_password()
-            .into_iter()
-            .chain([secret.expose()]);
-        let key = passwords.find_map(|password| jks::decrypt(encrypted, password));
+        let mut passwords = settings.key_password.iter().chain([secret]);
+        let key = passwords.find_map(|password| jks::decrypt(encrypted, password.expose()));
         found
             .keys
             .extend(key.map(|key| PrivatePkcs8KeyDer::from(key).into()));
@@ -320,7 +303,6 @@ pub fn pem(bytes: &[u8]) -> Option<Vec<u8>> {
         // A file that lacks its last line break runs into the next one.
         let text = text
             .replace('\u{feff}', "")
-            .replace("ï»¿", "")
             .replace("----------BEGIN ", "-----\n-----BEGIN ");
         text.split(['\n', '\r'])
             .flat_map(|line| line.trim().bytes().chain(*b"\n"))

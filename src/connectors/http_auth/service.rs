@@ -151,7 +151,10 @@ impl Service {
             .peekable();
         if unused.peek().is_none()
             || config
-                .mount_point_attributes()
+                .loaded
+                .settings
+                .topic_access
+                .mount_point_attributes
                 .iter()
                 .any(|name| sent.contains_key(name))
         {

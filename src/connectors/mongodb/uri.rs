@@ -12,7 +12,7 @@ use mongodb::options::{
 };
 use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
-use troupemq_config::settings::{Secret, StoreSettings};
+use troupemq_config::settings::StoreSettings;
 use troupemq_config::tls::ClientTls;
 
 use super::database::connection_string;
@@ -199,13 +199,9 @@ pub(super) fn tls_files(uri: &str) -> Option<ClientTls> {
     let Some(Tls::Enabled(options)) = connection_string(uri).ok()?.tls else {
         return None;
     };
-    let store = |path| StoreSettings {
-        path,
-        password: Secret::default(),
-    };
     let mut files = ClientTls::default();
-    files.keystore = options.cert_key_file_path.map(store);
-    files.truststore = options.ca_file_path.map(store);
+    files.keystore = options.cert_key_file_path.map(StoreSettings::at);
+    files.truststore = options.ca_file_path.map(StoreSettings::at);
     Some(files)
 }
 

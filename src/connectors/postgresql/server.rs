@@ -73,7 +73,7 @@ mod built {
 
     use tokio_postgres::Config;
     use tokio_postgres::config::{Host, SslMode};
-    use troupemq_config::settings::{Secret, StoreSettings};
+    use troupemq_config::settings::StoreSettings;
     use troupemq_config::tls::ClientTls;
 
     const PORT: u16 = 5432;
@@ -149,12 +149,7 @@ mod built {
                 else {
                     continue;
                 };
-                let store = || {
-                    Some(StoreSettings {
-                        path: value.as_ref().into(),
-                        password: Secret::new(""),
-                    })
-                };
+                let store = || Some(StoreSettings::at(value.as_ref().into()));
                 match &*name {
                     "sslmode" => mode = Some(value.into_owned()),
                     "sslrootcert" if value == "system" => {

@@ -67,8 +67,7 @@ impl Service {
                 is_draining.send_if_modified(|known| std::mem::replace(known, now) != now);
             }
         });
-        let host = std::fs::read_to_string("/proc/sys/kernel/hostname")
-            .unwrap_or_else(|_| "troupemq".to_owned());
+        let system = rustix::system::uname();
         Self {
             callers: Callers::new(Arc::clone(operations.node()), "grpc"),
             operations,
@@ -76,7 +75,7 @@ impl Service {
             event_errors,
             stopping: context.stopping(),
             draining,
-            host: host.trim().to_owned(),
+            host: system.nodename().to_string_lossy().into_owned(),
             started_s: clock::wall_ms() / 1000,
             started: Instant::now(),
         }

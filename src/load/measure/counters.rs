@@ -107,6 +107,7 @@ impl Counters {
     /// CPU time of the thread, if the system reports it.
     pub(crate) fn cpu_ns(&self) -> Option<u64> {
         let id = self.thread_id.load(Ordering::Relaxed);
+        // procfs would open three files for this, and a large test may have none to spare.
         fs::read_to_string(format!("/proc/self/task/{id}/schedstat"))
             .ok()?
             .split(' ')

@@ -42,7 +42,7 @@ pub(super) fn local_with_service() -> Rc<Local> {
 fn node(resources: &ResourceSettings, change: impl FnOnce(&mut Settings)) -> ServerContext {
     let mut settings = crate::config::embedded_default().unwrap().settings;
     change(&mut settings);
-    let resources = Resources::for_memory_limit(resources, 1 << 30);
+    let resources = Resources::for_memory_limit(resources, Default::default(), 1 << 30);
     let metrics = Arc::new(Metrics::new().unwrap());
     let addons = AddonSettings::new(&settings.addons, settings.mqtt.message_expiry_max_s);
     let renderer = Arc::new(AddonRenderer::new(addons, Arc::clone(&metrics)));

@@ -126,7 +126,7 @@ impl Admitter {
         let listener = Arc::clone(&self.listener);
         actix_rt::spawn(refusal.send(async move {
             // Boxed, so that a refusal that waits for its turn stays small.
-            let mut handshake = Box::pin(listener.endpoint.open(stream, peer, &listener.options));
+            let mut handshake = Box::pin(listener.endpoint.open(stream, peer, &listener.settings));
             let mut ticket = HandshakePacer::current().ticket();
             Some(ticket.pace(handshake.as_mut()).await.ok()??.transport)
         }));

@@ -17,7 +17,7 @@ use super::websocket::{self, transport::WebSocketTransport};
 use super::{proxy, tls};
 use crate::actor::Transport;
 use crate::actor::mailbox::transport::{Accepted, ListenerName, PeerCertificate, TransportDetails};
-use crate::config::settings::ListenerOptions;
+use crate::config::settings::ListenerSettings;
 use crate::telemetry::RateLimited;
 
 static UNTRUSTED: RateLimited = RateLimited::new(Duration::from_secs(5));
@@ -71,7 +71,7 @@ impl Endpoint {
         &self,
         mut stream: TcpStream,
         peer: SocketAddr,
-        options: &ListenerOptions,
+        settings: &ListenerSettings,
     ) -> io::Result<Option<Opened>> {
         let mut accepted = self.accepted(&stream, peer);
         let mut prefix = Bytes::new();
@@ -81,8 +81,8 @@ impl Endpoint {
             match with_timeout(self.idle_timeout, proxy::read(&mut stream)).await? {
                 proxy::Preamble::Absent(read) => prefix = read,
                 proxy::Preamble::Header(_)
-                    if !options.trusted_proxies.is_empty()
-                        && !options.is_trusted_proxy(peer.ip()) =>
+                    if !settings.trusted_proxies.is_empty()
+                        && !settings.is_trusted_proxy(peer.ip()) =>
                 {
                     let listener = &self.listener.name;
                     crate::warn_limited!(UNTRUSTED, %listener, %peer, "refused a PROXY header from a peer that is not in <trusted-proxies>");
@@ -92,7 +92,7 @@ impl Endpoint {
                 proxy::Preamble::Header(header) if header.local => local = true,
                 proxy::Preamble::Header(header) => {
                     details.proxy = Some(super::described::proxy(&header));
-                    apply_proxy_header(&mut accepted, header, options.proxies_authenticate);
+                    apply_proxy_header(&mut accepted, header, settings.proxies_authenticate);
                 }
             }
         }
@@ -110,7 +110,7 @@ impl Endpoint {
                 PrefixedStream::new(prefix, stream),
                 accepted,
                 details,
-                options,
+                settings,
             )
             .await;
         if local {
@@ -126,7 +126,7 @@ impl Endpoint {
         stream: PrefixedStream,
         mut accepted: Accepted,
         mut details: TransportDetails,
-        options: &ListenerOptions,
+        settings: &ListenerSettings,
     ) -> io::Result<Opened> {
         let mut sha256 = None;
         let socket = match &self.tls {
@@ -151,7 +151,7 @@ impl Endpoint {
             Some(endpoint) => {
                 let from_proxy = accepted
                     .peer_ip
-                    .is_some_and(|peer| options.is_trusted_proxy(peer));
+                    .is_some_and(|peer| settings.is_trusted_proxy(peer));
                 let upgrade = async {
                     // A client counts only once it has sent a byte.
                     if let Socket::Plain(stream) = &socket {
@@ -161,14 +161,14 @@ impl Endpoint {
                     if is_closed(socket.tcp()) {
                         return Err(io::ErrorKind::UnexpectedEof.into());
                     }
-                    let upgrade = websocket::upgrade(socket, endpoint, options, from_proxy);
+                    let upgrade = websocket::upgrade(socket, endpoint, settings, from_proxy);
                     permit.run(Box::pin(upgrade)).await?
                 };
                 let (socket, client) = with_timeout(self.idle_timeout, upgrade).await?;
                 if client.is_some() {
                     accepted.set_peer(client);
                 }
-                Box::new(WebSocketTransport::new(socket).with_pings(options.ping_interval))
+                Box::new(WebSocketTransport::new(socket).with_pings(settings.ping_interval))
             }
         };
         Ok(Opened {

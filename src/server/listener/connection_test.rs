@@ -79,7 +79,7 @@ impl Rig {
         let serve = async {
             let (stream, peer) = listener.accept().await.unwrap();
             self.endpoint
-                .open(stream, peer, &ListenerOptions::default())
+                .open(stream, peer, &ListenerSettings::default())
                 .await
         };
         let call = async { client(TcpStream::connect(address).await.unwrap()).await };

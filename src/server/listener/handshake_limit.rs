@@ -142,7 +142,8 @@ mod tests {
 
     #[test]
     fn the_handshakes_of_a_pod_take_128_mib_with_any_number_of_arbiters() {
-        let resources = Resources::for_memory_limit(&Default::default(), 1 << 30);
+        let resources =
+            Resources::for_memory_limit(&Default::default(), Default::default(), 1 << 30);
         for arbiters in [64, 32, 8, 1] {
             set_share(&resources, arbiters);
             let HandshakeLimit { new, slow } = HandshakeLimit::new(HANDSHAKES_MAX);

@@ -36,7 +36,7 @@ use crate::actor::findings::RefusalCause;
 use crate::actor::mailbox::transport::ListenerName;
 use crate::actor::worker::hub::Local;
 use crate::config::TopicGrammar;
-use crate::config::settings::{ListenerKind, ListenerOptions, ListenerSettings};
+use crate::config::settings::{ListenerKind, ListenerSettings};
 use crate::config::tls::TlsError;
 use crate::telemetry::RateLimited;
 use admission::Admitter;
@@ -100,7 +100,7 @@ impl Bound {
 /// The state that all connections of a listener share.
 struct Listener {
     endpoint: Endpoint,
-    options: ListenerOptions,
+    settings: ListenerSettings,
     /// Whether new connections wait for the [`HandshakePacer`].
     is_paced: bool,
     refusals: Refusals,
@@ -122,11 +122,7 @@ pub struct Shared<'a> {
 ///
 /// # Errors
 /// The port is in use, or the TLS files are unusable.
-pub fn start(
-    settings: &ListenerSettings,
-    options: ListenerOptions,
-    shared: &Shared<'_>,
-) -> Result<Bound, ListenerError> {
+pub fn start(settings: &ListenerSettings, shared: &Shared<'_>) -> Result<Bound, ListenerError> {
     let Shared {
         arbiters,
         local,
@@ -135,7 +131,7 @@ pub fn start(
         tickets,
     } = *shared;
     let stop = CancellationToken::new();
-    let tls = start_tls(settings, &options, tickets, &stop)?;
+    let tls = start_tls(settings, tickets, &stop)?;
     let wanted = SocketAddr::new(settings.bind_address, settings.port);
     let failed = |address| {
         move |source| ListenerError::Bind {
@@ -145,7 +141,7 @@ pub fn start(
         }
     };
     let mut sockets =
-        socket::bind(wanted, arbiters.len().max(1), options.ipv6_only).map_err(failed(wanted))?;
+        socket::bind(wanted, arbiters.len().max(1), settings.ipv6_only).map_err(failed(wanted))?;
     let address = sockets
         .first()
         .map_or(Ok(wanted), |s| s.local_addr())
@@ -180,7 +176,7 @@ pub fn start(
         .is_some_and(|limit| limit.rate.is_infinite());
     let listener = Arc::new(Listener {
         endpoint,
-        options,
+        settings: settings.clone(),
         is_paced,
         refusals: Refusals::new(settings.tls.is_some()),
         port: Arc::default(),
@@ -217,7 +213,6 @@ pub fn start(
 /// Loads the keys and certificates, and watches their files until the listener stops.
 fn start_tls(
     settings: &ListenerSettings,
-    options: &ListenerOptions,
     tickets: &NodeTickets,
     stop: &CancellationToken,
 ) -> Result<Option<Arc<tls::Acceptor>>, ListenerError> {
@@ -227,11 +222,9 @@ fn start_tls(
     let name = settings.name.clone();
     let keys = Arc::clone(&tickets.keys);
     let (reloader, config) =
-        Reloader::start_with(Arc::clone(tls), options.clone(), keys).map_err(|source| {
-            ListenerError::Tls {
-                name: name.clone(),
-                source,
-            }
+        Reloader::start_with(Arc::clone(tls), keys).map_err(|source| ListenerError::Tls {
+            name: name.clone(),
+            source,
         })?;
     let acceptor = tls::Acceptor::new(config, limit(tls.handshake_timeout_ms));
     let current = Arc::new(acceptor.counting(Some(tickets.clone())));
@@ -280,7 +273,7 @@ async fn accept(socket: StdListener, admitter: Rc<Admitter>) {
 fn open(local: Rc<Local>, listener: Arc<Listener>, stream: TcpStream, peer: SocketAddr) {
     if listener.endpoint.is_plain() {
         let opened = listener.endpoint.open_plain(stream, peer);
-        return begin(local, opened, &listener.options);
+        return begin(local, opened, &listener.settings);
     }
     let mut ticket = listener
         .is_paced
@@ -288,9 +281,9 @@ fn open(local: Rc<Local>, listener: Arc<Listener>, stream: TcpStream, peer: Sock
     // The peer controls how long the steps take, so they must not block the accept loop.
     actix_rt::spawn(async move {
         let Listener {
-            endpoint, options, ..
+            endpoint, settings, ..
         } = &*listener;
-        let handshake = pin!(endpoint.open(stream, peer, options));
+        let handshake = pin!(endpoint.open(stream, peer, settings));
         let memory = local.node().memory_admission();
         memory.connection_opened(false);
         let outcome = match &mut ticket {
@@ -302,7 +295,7 @@ fn open(local: Rc<Local>, listener: Arc<Listener>, stream: TcpStream, peer: Sock
             local.node().metrics.own.connects_held_total.inc();
         }
         match outcome {
-            Ok(Some(opened)) => begin(local, opened, options),
+            Ok(Some(opened)) => begin(local, opened, settings),
             Ok(None) => {}
             Err(error) => match error
                 .get_ref()
@@ -335,8 +328,8 @@ fn record_refusal(node: &ServerContext, peer: SocketAddr, cause: RefusalCause, r
     node.refusals().record(attempt, Refused::new(cause, reason));
 }
 
-fn begin(local: Rc<Local>, opened: Opened, options: &ListenerOptions) {
-    match options.topic_grammar {
+fn begin(local: Rc<Local>, opened: Opened, settings: &ListenerSettings) {
+    match settings.topic_grammar {
         TopicGrammar::Mqtt => Client::start_for(local, opened.transport, opened.accepted),
         TopicGrammar::Kubemq => {
             Client::start_with_kubemq_grammar(local, opened.transport, opened.accepted)

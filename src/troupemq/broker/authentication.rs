@@ -149,7 +149,7 @@ pub(super) fn build(
 ) -> Result<Authentication, BrokerError> {
     let all = &config.loaded.settings;
     let settings = &all.security.authentication;
-    let policies = Policies::load(config.section());
+    let policies = Policies::load(&all.mosquitto_access);
     let iterations = config.section().and_then(BuiltInSettings::iterations);
     let has_remote = config.section().is_some_and(HttpAuthSettings::is_enabled)
         || config
@@ -201,7 +201,10 @@ pub(super) fn build(
         has_others
             || remotes.authorizer.is_some()
             || rbac.as_ref().is_some_and(|rbac| rbac.covers_listener(name))
-            || config.listener_options(name).mount_point.is_some()
+            || all
+                .listeners
+                .iter()
+                .any(|it| it.name == name && it.mount_point.is_some())
     });
     let service = AuthService::with_threads(chain, Arc::clone(metrics), hash_threads)
         .map_err(BrokerError::Threads)?

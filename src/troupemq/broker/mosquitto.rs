@@ -21,14 +21,8 @@ type FileStates = [Option<FileState>; 2];
 pub(super) struct Policies(Vec<Watched>);
 
 impl Policies {
-    pub(super) fn load(access: Option<&MosquittoAccess>) -> Self {
-        Self(
-            access
-                .iter()
-                .flat_map(|access| &access.policies)
-                .map(Watched::new)
-                .collect(),
-        )
+    pub(super) fn load(access: &MosquittoAccess) -> Self {
+        Self(access.policies.iter().map(Watched::new).collect())
     }
 
     pub(super) fn is_empty(&self) -> bool {

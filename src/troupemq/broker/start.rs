@@ -69,15 +69,14 @@ pub(super) struct Startup<'a> {
 impl<'a> Startup<'a> {
     pub(super) fn new(options: &StartOptions<'a>) -> Self {
         let config = options.config;
+        let settings = &config.loaded.settings;
         Self {
             config,
             file: options.file,
             data: options.data,
             console: options.console,
-            settings: &config.loaded.settings,
-            resources: config
-                .section()
-                .map_or_else(Resources::default, Resources::new),
+            settings,
+            resources: Resources::new(&settings.resources, settings.mqtt.queues),
         }
     }
 
@@ -211,9 +210,8 @@ impl<'a> Startup<'a> {
         runtime: &ClusterRuntime,
     ) -> Result<Cluster, BrokerError> {
         let hooks: Arc<dyn Hooks> = Arc::new(NodeHooks(Arc::clone(node)));
-        let zone = self.config.zone().map(str::to_owned);
-        let mut settings = settings::cluster(self.settings, storage.identity().shards);
-        settings.must_agree = self.config.must_agree();
+        let zone = self.settings.cluster.zone.clone();
+        let settings = settings::cluster(self.settings, storage.identity().shards);
         let starting =
             Cluster::start_in_zone(settings, zone, Arc::clone(storage), Arc::clone(&hooks));
         let cluster = runtime
@@ -290,10 +288,7 @@ impl<'a> Startup<'a> {
             tickets: &tickets,
         };
         for settings in &self.settings.listeners {
-            let options = self.config.listener_options(&settings.name);
-            broker
-                .listeners
-                .push(listener::start(settings, options, &shared)?);
+            broker.listeners.push(listener::start(settings, &shared)?);
         }
         health.set_listeners(broker.listeners.clone());
         broker.admin = open_admin(&broker.runtime, self.data.to_owned(), Arc::clone(admin)).await?;

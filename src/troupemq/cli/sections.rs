@@ -4,9 +4,7 @@ use crate::actor::auth::built_in::BuiltInSettings;
 use crate::actor::auth::state::client_rules::{ClientLimits, SessionOwnership};
 use crate::actor::flow::rate_limit::RateLimitSettings;
 use crate::addon::sections::{ClusterEventsSettings, PresenceSettings, SparkplugSettings};
-use crate::config::mosquitto::MosquittoAccess;
-use crate::config::settings::SharedSubscriptionSettings;
-use crate::config::{ResourceSettings, Schema};
+use crate::config::Schema;
 use crate::connectors::bridge::BridgeSettings;
 use crate::connectors::http_auth::{HttpAuthSettings, JwksSettings};
 use crate::connectors::kafka::KafkaSettings;
@@ -23,16 +21,13 @@ use troupemq_http::sse::SseSettings;
 /// To add a crate's section, append `.with::<TheSettings>()`.
 pub fn schema() -> Schema {
     Schema::new()
-        .with::<ResourceSettings>()
         .with::<ScheduleSettings>()
         .with::<JwksSettings>()
         .with::<BuiltInSettings>()
         .with::<HttpAuthSettings>()
         .with::<PostgresAuthSettings>()
-        .with::<MosquittoAccess>()
         .with::<SessionOwnership>()
         .with::<ClientLimits>()
-        .with::<SharedSubscriptionSettings>()
         .with::<RateLimitSettings>()
         .with::<SysTopicsSettings>()
         .with::<ClusterEventsSettings>()
@@ -108,7 +103,8 @@ mod tests {
             "<security><authentication><http><authorize><url>http://localhost/</url></authorize></http></authentication></security>",
         ] {
             let text = DEFAULT.replace("</hivemq>", &format!("{section}</hivemq>"));
-            assert_ne!(parse(&text).must_agree(), parse(DEFAULT).must_agree());
+            let compared = |text: &str| crate::config::must_agree(&parse(text).loaded.settings);
+            assert_ne!(compared(&text), compared(DEFAULT));
             let with_grpc = text.replace("</hivemq>", "<kubemq><grpc/></kubemq></hivemq>");
             let errors = schema()
                 .parse(with_grpc.as_bytes(), "config.xml", &|_| None)

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 
 use crate::cli::import::fuzz::check_conversion;
-use crate::config::mosquitto::{Access, Acl, AclRule, Policy, decode, lines};
+use crate::config::mosquitto::{Access, Acl, AclRule, Policy, lines};
 use crate::config::{ConfigErrors, Diagnostic};
 
 /// The parsers report no more errors, and no more warnings, than this.
@@ -15,7 +15,7 @@ pub fn mosquitto(data: &[u8]) {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("input");
     fs::write(&file, data).unwrap();
-    let text = decode(data);
+    let text = crate::config::text::decode_lossy(data);
     let numbers: Vec<u32> = lines(&text).map(|(number, _)| number).collect();
     check_conversion(&text, &file);
     check_passwords(&file, &numbers);

@@ -117,7 +117,7 @@ pub(super) fn check(cluster: &View<'_>) {
 }
 
 /// Reads `<zone>`, or else the variables. `None` on a single node.
-pub(crate) fn zone(cluster: &View<'_>, node_name: &str) -> Option<String> {
+pub(super) fn zone(cluster: &View<'_>, node_name: &str) -> Option<String> {
     let element = cluster.at("zone");
     if element.content().is_some_and(|zone| !is_host_name(zone)) {
         element.invalid(&name_format());

@@ -131,7 +131,7 @@ const ALL: &str = "<without-permissions>ALL</without-permissions>";
 #[test]
 fn a_login_without_a_source_of_permissions_must_choose_all_or_none() {
     let parse = |xml: &str| {
-        let schema = Schema::new().with::<crate::mosquitto::MosquittoAccess>();
+        let schema = Schema::new();
         schema.parse(file(xml).as_bytes(), "c.xml", &|_| None)
     };
     let certificate = |inside: &str| nest("security/authentication/client-certificate", inside);
@@ -147,7 +147,7 @@ fn a_login_without_a_source_of_permissions_must_choose_all_or_none() {
         let config = parse(&(certificate(&inside) + &policy(&inside))).unwrap();
         let authentication = &config.loaded.settings.security.authentication;
         assert_eq!(authentication.certificate_allows_all, allows_all);
-        let access: &crate::mosquitto::MosquittoAccess = config.section().unwrap();
+        let access = &config.loaded.settings.mosquitto_access;
         assert_eq!(access.policies[0].allows_nothing, !allows_all);
     }
 }

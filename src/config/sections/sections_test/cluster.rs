@@ -368,7 +368,10 @@ fn the_zone_comes_from_the_file_or_else_from_the_environment() {
     ] {
         let config = with_zone(&cluster_file(element), variable).unwrap();
         assert_eq!(
-            (config.zone(), config.loaded.warnings.len()),
+            (
+                config.loaded.settings.cluster.zone.as_deref(),
+                config.loaded.warnings.len()
+            ),
             (zone, warnings),
             "{element} {variable}"
         );
@@ -381,7 +384,16 @@ fn the_zone_comes_from_the_file_or_else_from_the_environment() {
         );
     }
     let single = cluster_file("").replace("<enabled>true</enabled>", "<enabled>false</enabled>");
-    assert_eq!(with_zone(&single, "not a zone").unwrap().zone(), None);
+    assert_eq!(
+        with_zone(&single, "not a zone")
+            .unwrap()
+            .loaded
+            .settings
+            .cluster
+            .zone
+            .as_deref(),
+        None
+    );
 }
 
 #[test]
@@ -412,7 +424,16 @@ fn a_node_without_a_zone_of_its_own_finds_it_in_the_list() {
         };
         let config = Schema::builtin().parse(cluster_file("").as_bytes(), "c.xml", &env);
         config
-            .map(|config| config.zone().unwrap_or("none").to_owned())
+            .map(|config| {
+                config
+                    .loaded
+                    .settings
+                    .cluster
+                    .zone
+                    .as_deref()
+                    .unwrap_or("none")
+                    .to_owned()
+            })
             .map_err(|errors| errors.to_string())
     };
     assert_eq!(zone("", "n0=a, n1=b").unwrap(), "b");

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use super::*;
-use crate::jwt::{Algorithm, TokenFrom, WithoutPermissions};
+use crate::jwt::{ALGORITHMS, Algorithm, TokenFrom, WithoutPermissions};
 use crate::render;
 
 /// Returns a file with `<jwt>`, in which `FIXTURES` is the directory of the test keys.
@@ -38,7 +38,7 @@ fn tokens_are_checked_as_the_file_says() {
         ),
         (60, 10, true)
     );
-    assert_eq!(default.algorithms, Algorithm::ALL);
+    assert_eq!(default.algorithms, ALGORITHMS);
     assert!(
         default.issuers.is_empty() && default.audiences.is_empty() && default.verify.is_empty()
     );
@@ -72,7 +72,7 @@ fn tokens_are_checked_as_the_file_says() {
         (read.reload_interval_s, read.leeway_s, read.expiry_required),
         (5, 0, false)
     );
-    assert_eq!(read.algorithms, [Algorithm::Rs256, Algorithm::Es256]);
+    assert_eq!(read.algorithms, [Algorithm::RS256, Algorithm::ES256]);
     assert_eq!(
         (read.issuers.len(), read.audiences.len(), read.verify.len()),
         (2, 1, 2)

@@ -1,23 +1,22 @@
 //! The web pages that may use a WebSocket listener without `<allowed-origins>`.
 
 use super::*;
-use crate::mosquitto::MosquittoAccess;
-use crate::settings::ListenerOptions;
+use crate::settings::AllowedOrigins;
 
 const ANONYMOUS: &str = "<allow-anonymous><enabled>true</enabled></allow-anonymous>";
 const JWT: &str =
     "<jwt><secret>0123456789abcdef0123456789abcdef</secret><audience>a</audience></jwt>";
 
-fn options(address: &str, inside: &str, more: &str) -> ListenerOptions {
+fn origins(address: &str, inside: &str, more: &str) -> AllowedOrigins {
     let listener =
         format!("<name>w</name><port>1</port><bind-address>{address}</bind-address>{inside}");
     let xml = nest(
         "hivemq",
         &(nest("listeners/websocket-listener", &listener) + more),
     );
-    let schema = Schema::new().with::<MosquittoAccess>();
+    let schema = Schema::new();
     let config = schema.parse(xml.as_bytes(), "c.xml", &|_| None).unwrap();
-    config.listener_options("w")
+    config.loaded.settings.listeners[0].allowed_origins.clone()
 }
 
 #[test]
@@ -47,9 +46,9 @@ fn only_a_listener_that_needs_a_password_or_token_allows_other_sites() {
             true,
         ),
     ] {
-        let options = options("127.0.0.1", inside, &more);
+        let origins = origins("127.0.0.1", inside, &more);
         assert_eq!(
-            options.allows_origin("https://other.example", "localhost"),
+            origins.allows("https://other.example", "localhost"),
             is_allowed,
             "{inside}{more}"
         );
@@ -59,7 +58,7 @@ fn only_a_listener_that_needs_a_password_or_token_allows_other_sites() {
 #[test]
 fn pages_on_loopback_and_on_the_own_host_need_no_list() {
     let listeners =
-        ["0.0.0.0", "127.0.0.1"].map(|address| options(address, "", &nest("security", ANONYMOUS)));
+        ["0.0.0.0", "127.0.0.1"].map(|address| origins(address, "", &nest("security", ANONYMOUS)));
     for (origin, host, expected) in [
         ("http://localhost:3000", "broker.example:8000", [true, true]),
         (
@@ -81,9 +80,7 @@ fn pages_on_loopback_and_on_the_own_host_need_no_list() {
         ("null", "broker.example", [false, false]),
         ("file://", "", [false, false]),
     ] {
-        let allowed = listeners
-            .each_ref()
-            .map(|it| it.allows_origin(origin, host));
+        let allowed = listeners.each_ref().map(|it| it.allows(origin, host));
         assert_eq!(allowed, expected, "{origin}");
     }
 }

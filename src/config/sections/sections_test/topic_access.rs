@@ -1,15 +1,13 @@
 //! Mount points, denied messages and the strategies of shared subscriptions.
 
 use super::{error, file, listeners, nest};
-use crate::mosquitto::MosquittoAccess;
-use crate::settings::{OnDeniedPublish, SharedStrategy, SharedSubscriptionSettings};
+use crate::settings::{OnDeniedPublish, SharedStrategy};
 use crate::{Config, Schema};
 
 const NOBODY: &str = "<security><users-without-prefix/></security>";
 
 fn parse(xml: &str) -> Result<Config, String> {
     Schema::new()
-        .with::<SharedSubscriptionSettings>()
         .parse(xml.as_bytes(), "c.xml", &|_| None)
         .map_err(|errors| errors.to_string())
 }
@@ -22,7 +20,8 @@ fn listener(port: u16, inside: &str) -> String {
 
 /// The settings that two nodes report as different.
 fn differences(here: &str, there: &str) -> Vec<String> {
-    let [mut here, there] = [here, there].map(|xml| parse(xml).unwrap().must_agree());
+    let [mut here, there] =
+        [here, there].map(|xml| crate::must_agree(&parse(xml).unwrap().loaded.settings));
     here.retain(|(name, value)| {
         there
             .iter()
@@ -37,16 +36,16 @@ fn a_listener_has_a_mount_point_with_its_options() {
                   <max-connections-per-mount-point>5</max-connections-per-mount-point>";
     let mounted = nest("listeners", &listener(1883, inside));
     let config = parse(&format!("<hivemq>{mounted}{NOBODY}</hivemq>")).unwrap();
-    let options = config.listener_options("tcp-listener-1883");
+    let listener = config.loaded.settings.listeners[0].clone();
     assert_eq!(
         (
-            options.shares_client_ids,
-            options.connections_per_mount_point_max
+            listener.shares_client_ids,
+            listener.connections_per_mount_point_max
         ),
         (true, Some(5))
     );
     assert_eq!(
-        options.mount_point.unwrap().to_string(),
+        listener.mount_point.unwrap().to_string(),
         "${{attr.team}}/${{username}}/"
     );
     assert_eq!(config.attribute_names(), ["team"]);
@@ -119,7 +118,6 @@ fn a_policy_that_lets_clients_choose_their_tenant_gets_a_warning() {
         );
         let xml = format!("<hivemq>{mounted}{NOBODY}{policy}</hivemq>");
         let config = Schema::new()
-            .with::<MosquittoAccess>()
             .parse(xml.as_bytes(), "c.xml", &|_| None)
             .unwrap();
         assert_eq!(
@@ -158,11 +156,21 @@ fn a_denied_message_disconnects_unless_the_file_says_refuse() {
     let default = file("");
     let refuse = file(&nest("security/on-denied-publish", "refuse"));
     assert_eq!(
-        parse(&default).unwrap().on_denied_publish(),
+        parse(&default)
+            .unwrap()
+            .loaded
+            .settings
+            .security
+            .on_denied_publish,
         OnDeniedPublish::Disconnect
     );
     assert_eq!(
-        parse(&refuse).unwrap().on_denied_publish(),
+        parse(&refuse)
+            .unwrap()
+            .loaded
+            .settings
+            .security
+            .on_denied_publish,
         OnDeniedPublish::Refuse
     );
     assert_eq!(
@@ -179,7 +187,9 @@ fn a_group_name_can_have_its_own_strategy() {
         "<strategy>hash_clientid</strategy>{group}"
     )))
     .unwrap()
-    .shared_subscriptions();
+    .loaded
+    .settings
+    .shared_subscriptions;
     assert_eq!(
         ["g", "h"].map(|name| settings.strategy_of(name)),
         [SharedStrategy::HashTopic, SharedStrategy::HashClientId]

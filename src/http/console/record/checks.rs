@@ -15,6 +15,7 @@ use troupemq_server::consumer::{ConnectorState, ConnectorStatus};
 use super::attention::{Damage, FailingConnector, FullQueues, RecentIncrease, TEXT_BYTES_MAX};
 use super::{Recorder, clip};
 use crate::admin::QueueLimit;
+use crate::telemetry::process_cpu_ms;
 
 const CONNECTORS_MAX: usize = 20;
 const EXPIRING_FILES_MAX: usize = 20;
@@ -127,17 +128,6 @@ impl CpuUse {
         let (used_before_ms, before_ms) = self.before.replace((used_ms, now_ms))?;
         (used_ms.saturating_sub(used_before_ms) * 100).checked_div(now_ms.saturating_sub(before_ms))
     }
-}
-
-/// The user and system time of this process.
-fn process_cpu_ms() -> Option<u64> {
-    const TICK_MS: u64 = 10;
-    let stat = std::fs::read_to_string("/proc/self/stat").ok()?;
-    // The 12th and 13th field after the name, which may contain spaces.
-    let times = stat.rsplit_once(") ")?.1.split(' ').skip(11).take(2);
-    times
-        .map(|ticks| Some(ticks.parse::<u64>().ok()? * TICK_MS))
-        .sum()
 }
 
 /// One pass over the stored queues of the local replicas, spread over as many steps as it needs.

@@ -12,7 +12,7 @@ use troupemq_server::actor::mailbox::clock;
 use super::Recorder;
 use super::checks::QuickChecks;
 use super::samples::{ConnectRates, Counters, Rates, Reading};
-use crate::telemetry::{IncomingPacket, OutgoingPacket};
+use crate::telemetry::{IncomingPacket, OutgoingPacket, resident_bytes};
 
 const SAMPLE_EVERY: Duration = Duration::from_secs(1);
 
@@ -136,17 +136,4 @@ impl Recorder {
                 .sum(),
         }
     }
-}
-
-/// The process metrics have this too, but they also count the open files, which takes long.
-fn resident_bytes() -> Option<u64> {
-    let status = std::fs::read_to_string("/proc/self/status").ok()?;
-    let kib: u64 = status
-        .lines()
-        .find_map(|line| line.strip_prefix("VmRSS:"))?
-        .split_whitespace()
-        .next()?
-        .parse()
-        .ok()?;
-    Some(kib * 1024)
 }

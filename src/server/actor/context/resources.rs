@@ -1,6 +1,7 @@
 //! The byte limits and threads of a node: `<resources>` with its defaults filled in.
 
 use crate::actor::memory::buffers::Share;
+use crate::config::settings::QueueSettings;
 use crate::config::{Backpressure, MemoryMark, ResourceSettings};
 use crate::telemetry::memory_limit_bytes;
 
@@ -41,33 +42,38 @@ pub struct Resources {
 
 impl Default for Resources {
     fn default() -> Self {
-        Self::new(&ResourceSettings::default())
+        Self::new(&ResourceSettings::default(), QueueSettings::default())
     }
 }
 
 impl Resources {
     /// Fills in the defaults for the memory that this process may use.
-    pub fn new(settings: &ResourceSettings) -> Self {
+    pub fn new(settings: &ResourceSettings, queues: QueueSettings) -> Self {
         Self::for_memory_limit(
             settings,
+            queues,
             memory_limit_bytes().unwrap_or(MEMORY_LIMIT_FALLBACK),
         )
     }
 
     /// Fills in the defaults for a process that may use `limit_bytes` of memory.
-    pub fn for_memory_limit(settings: &ResourceSettings, limit_bytes: u64) -> Self {
+    pub fn for_memory_limit(
+        settings: &ResourceSettings,
+        queues: QueueSettings,
+        limit_bytes: u64,
+    ) -> Self {
         // The last quarter is for the allocator's slack, the program's code and the page cache.
         let budget = settings.memory_budget.unwrap_or(limit_bytes / 4 * 3);
         Self {
             memory_budget_bytes: budget,
             disk_reserve_bytes: settings.disk_reserve,
             queue_max_bytes: settings.queue_max_bytes,
-            reject_when_full: settings.reject_when_full,
+            reject_when_full: queues.reject_when_full,
             memory_mark: settings.memory_mark,
-            backpressure: settings.backpressure,
-            max_in_flight: settings.max_in_flight,
-            member_wait_s: settings.member_wait_s,
-            grace_period_s: settings.grace_period_s,
+            backpressure: queues.backpressure,
+            max_in_flight: queues.max_in_flight,
+            member_wait_s: queues.member_wait_s,
+            grace_period_s: queues.grace_period_s,
             threads: settings.threads,
             stored_max_bytes: settings.stored_max_bytes,
             memory_queue_max_bytes: settings
@@ -166,8 +172,13 @@ mod tests {
 
     #[test]
     fn the_defaults_follow_the_memory_limit() {
-        let of =
-            |limit_mib| Resources::for_memory_limit(&ResourceSettings::default(), limit_mib * MIB);
+        let of = |limit_mib| {
+            Resources::for_memory_limit(
+                &ResourceSettings::default(),
+                Default::default(),
+                limit_mib * MIB,
+            )
+        };
         assert_eq!(
             (of(512).memory_budget_bytes, of(512).memory_queue_max_bytes),
             (384 * MIB, 24 * MIB)
@@ -187,7 +198,8 @@ mod tests {
         let warning = |budget_mib: u64| {
             let mut settings = ResourceSettings::default();
             settings.memory_budget = Some(budget_mib * MIB);
-            Resources::for_memory_limit(&settings, 512 * MIB).budget_warning(512 * MIB)
+            Resources::for_memory_limit(&settings, Default::default(), 512 * MIB)
+                .budget_warning(512 * MIB)
         };
         assert_eq!(warning(512), None);
         assert!(
@@ -201,7 +213,7 @@ mod tests {
     fn a_configured_budget_replaces_the_memory_limit() {
         let mut settings = ResourceSettings::default();
         settings.memory_budget = Some(96 * MIB);
-        let resources = Resources::for_memory_limit(&settings, 8192 * MIB);
+        let resources = Resources::for_memory_limit(&settings, Default::default(), 8192 * MIB);
         assert_eq!(
             (
                 resources.memory_queue_max_bytes,
@@ -225,7 +237,8 @@ mod tests {
         ] {
             let mut settings = ResourceSettings::default();
             settings.threads = threads;
-            let resources = Resources::for_memory_limit(&settings, limit_mib * MIB);
+            let resources =
+                Resources::for_memory_limit(&settings, Default::default(), limit_mib * MIB);
             assert_eq!(
                 (resources.threads_on(cores), resources.arbiter_share(1000)),
                 expected

@@ -9,7 +9,7 @@ use tokio_util::sync::CancellationToken;
 use super::Acceptor;
 use super::resumption::{Sessions, TicketKeys};
 use super::wire::RECORD_HEADER_LEN;
-use crate::config::settings::{ListenerOptions, TlsSettings};
+use crate::config::settings::TlsSettings;
 use crate::config::tls::{self, Files, Material, Resumption, TlsError};
 use crate::reload::ReloadStatus;
 
@@ -19,7 +19,6 @@ pub const PERIOD: Duration = Duration::from_secs(10);
 /// Tracks the files of a `tls` block.
 pub struct Reloader {
     settings: Arc<TlsSettings>,
-    options: ListenerOptions,
     material: Material,
     resumption: Resumption,
     keys: Arc<TicketKeys>,
@@ -34,20 +33,18 @@ impl Reloader {
     /// # Errors
     /// The files are unreadable or invalid.
     pub fn start(settings: Arc<TlsSettings>) -> Result<(Self, ServerConfig), TlsError> {
-        Self::start_with(settings, ListenerOptions::default(), Arc::default())
+        Self::start_with(settings, Arc::default())
     }
 
-    /// Like [`Self::start`], with the listener's options for its trust store, and its ticket keys.
+    /// Like [`Self::start`], with ticket keys that other listeners share.
     pub(crate) fn start_with(
         settings: Arc<TlsSettings>,
-        options: ListenerOptions,
         keys: Arc<TicketKeys>,
     ) -> Result<(Self, ServerConfig), TlsError> {
         let files = Files::read(&settings)?;
-        let material = parse(&files, &settings, &options)?;
+        let material = files.parse(&settings)?;
         let reloader = Self {
             settings,
-            options,
             material,
             resumption: Resumption::new(),
             keys,
@@ -78,7 +75,7 @@ impl Reloader {
     }
 
     fn build(&mut self, files: &Files) -> Result<ServerConfig, TlsError> {
-        let material = parse(files, &self.settings, &self.options)?;
+        let material = files.parse(&self.settings)?;
         let config = self.config(&material)?;
         for warning in material.warnings() {
             tracing::warn!("{warning}");
@@ -90,24 +87,13 @@ impl Reloader {
     fn config(&self, material: &Material) -> Result<ServerConfig, TlsError> {
         let mut config = tls::server_config(&self.settings, material, &self.resumption)?;
         config.max_fragment_size = self
-            .options
-            .tls_record_size_max
+            .settings
+            .record_size_max
             .map(|size| size + RECORD_HEADER_LEN);
         let verifier = tls::client_verifier(&self.settings, material)?;
         Sessions::install(&mut config, Arc::clone(&self.keys), verifier);
         Ok(config)
     }
-}
-
-fn parse(
-    files: &Files,
-    settings: &TlsSettings,
-    options: &ListenerOptions,
-) -> Result<Material, TlsError> {
-    Ok(files
-        .parse(settings)?
-        .requiring_current_crl(options.requires_current_crl)
-        .requiring_valid_root(options.requires_valid_root))
 }
 
 /// Checks every `period` until the listener stops. An unusable file is logged once, and the

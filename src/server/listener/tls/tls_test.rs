@@ -20,7 +20,7 @@ use tokio_rustls::rustls::{
 
 use super::reload::{Reloader, watch};
 use super::*;
-use crate::config::settings::{ClientAuthentication, ListenerOptions, TlsSettings};
+use crate::config::settings::{ClientAuthentication, TlsSettings};
 use crate::config::tls::fixture::{Ca, Identity, put, settings, store};
 use crate::config::tls::suites;
 use crate::listener::handshake_limit::HandshakePermit;
@@ -403,9 +403,7 @@ async fn a_ticket_does_not_bypass_the_client_authentication_of_another_listener(
         let mut settings = rig.settings.clone();
         settings.client_authentication = mode;
         settings.truststore.clone_from(&trusted.settings.truststore);
-        let options = ListenerOptions::default();
-        let (_, config) =
-            Reloader::start_with(Arc::new(settings), options, Arc::clone(&keys)).unwrap();
+        let (_, config) = Reloader::start_with(Arc::new(settings), Arc::clone(&keys)).unwrap();
         Acceptor::new(config, Duration::from_secs(10))
     };
     let car = rig.ca.client(Some("car"), &[], 1);

@@ -21,7 +21,7 @@ use tokio_tungstenite::tungstenite::protocol::WebSocketConfig;
 use tokio_tungstenite::{accept_hdr_async_with_config, tungstenite};
 
 use crate::cluster::linger;
-use crate::config::settings::ListenerOptions;
+use crate::config::settings::ListenerSettings;
 use crate::telemetry::RateLimited;
 
 static FOREIGN_ORIGIN: RateLimited = RateLimited::new(Duration::from_secs(10));
@@ -44,7 +44,7 @@ pub struct Endpoint {
 pub(super) async fn upgrade<S: AsyncRead + AsyncWrite + Unpin>(
     mut stream: S,
     endpoint: &Endpoint,
-    options: &ListenerOptions,
+    settings: &ListenerSettings,
     is_from_proxy: bool,
 ) -> io::Result<(S, Option<SocketAddr>)> {
     let mut client = None;
@@ -54,7 +54,7 @@ pub(super) async fn upgrade<S: AsyncRead + AsyncWrite + Unpin>(
         .write_buffer_size(0);
     let check = |request: &Request, response: Response| {
         if is_from_proxy {
-            client = forwarded::client(request.headers(), &options.trusted_proxies);
+            client = forwarded::client(request.headers(), &settings.trusted_proxies);
         }
         let mut origins = request
             .headers()
@@ -65,9 +65,11 @@ pub(super) async fn upgrade<S: AsyncRead + AsyncWrite + Unpin>(
             .headers()
             .get(HOST)
             .and_then(|host| host.to_str().ok());
-        if let Some(origin) =
-            origins.find(|origin| !options.allows_origin(origin, host.unwrap_or_default()))
-        {
+        if let Some(origin) = origins.find(|origin| {
+            !settings
+                .allowed_origins
+                .allows(origin, host.unwrap_or_default())
+        }) {
             return Err(refuse_origin(&origin));
         }
         answer(request, response, endpoint)

@@ -302,7 +302,7 @@ fn unsigned_tokens_and_tokens_signed_with_a_public_key_are_refused() {
     }
     // Not an algorithm that is allowed, though there is a key.
     let narrow = JwtSettings {
-        algorithms: vec![Algorithm::Hs512],
+        algorithms: vec![Algorithm::HS512],
         ..settings()
     };
     assert_eq!(
@@ -885,7 +885,7 @@ fn a_bearer_token_needs_an_allowed_signature_its_issuer_an_audience_and_an_expir
     let mut settings = settings();
     settings.issuers = vec!["i".into()];
     settings.audiences = vec!["api".into()];
-    settings.algorithms = vec![Algorithm::EdDsa];
+    settings.algorithms = vec![Algorithm::EdDSA];
     settings.leeway_s = 0;
     settings.expiry_required = true;
     for (token, expected) in table {

@@ -1,13 +1,16 @@
 //! The compact form of a signed token (RFC 7515 section 3.1), and its signature.
+//!
+//! jsonwebtoken verifies the signature. Its `decode` would read the clock, which this crate must
+//! not do. Its `decode_header` fails for an unknown algorithm such as `none`, but such a text must
+//! still count as a token, so that it is neither logged nor tried as a password.
 
-use aws_lc_rs::hmac;
-use aws_lc_rs::signature::{self as sig, RsaPublicKeyComponents, UnparsedPublicKey};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
+use jsonwebtoken::{DecodingKey, crypto};
 use serde_json::{Map, Value};
 
-use crate::config::jwt::{Algorithm, Key, Material};
+use crate::config::jwt::{Algorithm, Key, Material, algorithm_named};
 
 /// Maximum length of a token in bytes.
 pub(super) const TOKEN_LEN_MAX: usize = 16 * 1024;
@@ -24,7 +27,8 @@ pub(super) struct Token {
     signed: Bytes,
     /// Where in `signed` the payload begins.
     payload_at: usize,
-    signature: Vec<u8>,
+    /// In base64.
+    signature: String,
 }
 
 impl Token {
@@ -44,7 +48,8 @@ impl Token {
             return None;
         }
         let header = object(text.get(..first)?)?;
-        let signature = URL_SAFE_NO_PAD.decode(text.get(second + 1..)?).ok()?;
+        let signature = str::from_utf8(text.get(second + 1..)?).ok()?.to_owned();
+        URL_SAFE_NO_PAD.decode(&signature).ok()?;
         // The payload is decoded only after the signature is verified.
         let payload = text.get(first + 1..second)?;
         if payload.is_empty()
@@ -86,7 +91,7 @@ impl Token {
         if self.header.contains_key("crit") {
             return None;
         }
-        let algorithm = Algorithm::named(self.header.get("alg")?.as_str()?)
+        let algorithm = algorithm_named(self.header.get("alg")?.as_str()?)
             .filter(|algorithm| allowed.contains(algorithm))?;
         let id = match self.header.get("kid") {
             None => None,
@@ -107,42 +112,13 @@ fn object(text: &[u8]) -> Option<Map<String, Value>> {
     serde_json::from_slice(&URL_SAFE_NO_PAD.decode(text).ok()?).ok()
 }
 
-fn verify(key: &Material, algorithm: Algorithm, signed: &[u8], signature: &[u8]) -> bool {
-    use Algorithm as A;
-    let secret = |algorithm, secret: &[u8]| {
-        hmac::verify(&hmac::Key::new(algorithm, secret), signed, signature).is_ok()
+fn verify(key: &Material, algorithm: Algorithm, signed: &[u8], signature: &str) -> bool {
+    let key = match key {
+        Material::Secret(secret) => DecodingKey::from_secret(secret),
+        Material::Rsa { n, e } => Ok(DecodingKey::from_rsa_raw_components(n, e)),
+        Material::P256(point) | Material::P384(point) => Ok(DecodingKey::from_ec_der(point)),
+        Material::Ed25519(key) => Ok(DecodingKey::from_ed_der(key)),
     };
-    let rsa = |parameters: &sig::RsaParameters, n: &[u8], e: &[u8]| {
-        RsaPublicKeyComponents { n, e }
-            .verify(parameters, signed, signature)
-            .is_ok()
-    };
-    let public = |algorithm: &'static dyn sig::VerificationAlgorithm, key: &[u8]| {
-        UnparsedPublicKey::new(algorithm, key)
-            .verify(signed, signature)
-            .is_ok()
-    };
-    match (key, algorithm) {
-        (Material::Secret(key), A::Hs256) => secret(hmac::HMAC_SHA256, key),
-        (Material::Secret(key), A::Hs384) => secret(hmac::HMAC_SHA384, key),
-        (Material::Secret(key), A::Hs512) => secret(hmac::HMAC_SHA512, key),
-        (Material::Rsa { n, e }, A::Rs256) => rsa(&sig::RSA_PKCS1_2048_8192_SHA256, n, e),
-        (Material::Rsa { n, e }, A::Rs384) => rsa(&sig::RSA_PKCS1_2048_8192_SHA384, n, e),
-        (Material::Rsa { n, e }, A::Rs512) => rsa(&sig::RSA_PKCS1_2048_8192_SHA512, n, e),
-        (Material::Rsa { n, e }, A::Ps256) => rsa(&sig::RSA_PSS_2048_8192_SHA256, n, e),
-        (Material::Rsa { n, e }, A::Ps384) => rsa(&sig::RSA_PSS_2048_8192_SHA384, n, e),
-        (Material::Rsa { n, e }, A::Ps512) => rsa(&sig::RSA_PSS_2048_8192_SHA512, n, e),
-        (Material::P256(point), A::Es256) => public(&sig::ECDSA_P256_SHA256_FIXED, point),
-        (Material::P384(point), A::Es384) => public(&sig::ECDSA_P384_SHA384_FIXED, point),
-        (Material::Ed25519(key), A::EdDsa) => public(&sig::ED25519, key),
-        // The algorithm does not match the key type.
-        (
-            Material::Secret(_)
-            | Material::Rsa { .. }
-            | Material::P256(_)
-            | Material::P384(_)
-            | Material::Ed25519(_),
-            _,
-        ) => false,
-    }
+    key.and_then(|key| crypto::verify(signature, signed, &key, algorithm))
+        .unwrap_or(false)
 }

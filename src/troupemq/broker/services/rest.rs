@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::Parts;
 use crate::broker::reachable;
-use crate::config::settings::{HttpListenerKind, PersistenceMode, RestApiSettings};
+use crate::config::settings::{HttpListenerKind, PersistenceMode};
 use crate::config::{Config, Settings};
 use crate::internal_client::InternalClient;
 use crate::service::{ServiceContext, StartError};
@@ -34,10 +34,7 @@ pub(in crate::broker) fn start_admin(
     parts: &Parts,
     stopping: CancellationToken,
 ) -> Result<Arc<Admin>, StartError> {
-    let api = config
-        .and_then(|config| config.section::<RestApiSettings>())
-        .cloned()
-        .unwrap_or_default();
+    let api = &node.rest_api;
     let settings = AdminSettings {
         folder: data.join(FOLDER),
         is_persistent: node.persistence == PersistenceMode::File,
@@ -62,11 +59,7 @@ pub(super) async fn start(
     expiring: watch::Receiver<Vec<String>>,
 ) -> Result<Option<ApiServer>, StartError> {
     let node = &context.config().loaded.settings;
-    let api = context
-        .config()
-        .section::<RestApiSettings>()
-        .cloned()
-        .unwrap_or_default();
+    let api = node.rest_api.clone();
     let admin = start_admin(
         context.client(),
         (node, Some(context.config())),

@@ -7,7 +7,7 @@ use super::output::Output;
 use super::plugins::KINDS;
 use super::proxy;
 use super::source::{Line, Source};
-use crate::config::{Diagnostic, Level, mosquitto};
+use crate::config::{Diagnostic, Level, text};
 
 /// The values of an option that have a difference.
 #[derive(Clone, Copy)]
@@ -316,7 +316,7 @@ fn has_pattern_that_starts_with_name(line: &Line) -> bool {
         return false;
     };
     let content = quiet.read(line, &path).unwrap_or_default();
-    mosquitto::decode(&content).lines().any(|rule| {
+    text::decode_lossy(&content).lines().any(|rule| {
         let mut words = rule.split_whitespace();
         words.next() == Some("pattern")
             && words.any(|word| word.starts_with("%c") || word.starts_with("%u"))

@@ -28,10 +28,7 @@ pub(super) fn take(options: &mut Options, output: &mut Output) -> Option<Line> {
 /// copy's name.
 pub(super) fn convert_acl(mount_point: &Line, name: String, output: &mut Output) -> String {
     let raw = output.beside_config(&name);
-    let converted = without_prefix(
-        &text::decode(raw).unwrap_or_else(|_| String::from_utf8_lossy(raw)),
-        &mount_point.value,
-    );
+    let converted = without_prefix(&text::decode_lossy(raw), &mount_point.value);
     match converted {
         Ok(acl) => {
             let copy = output.add_beside_config("acl", acl.into_bytes());

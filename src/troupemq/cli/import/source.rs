@@ -9,7 +9,7 @@ use std::str::FromStr;
 use super::output::Output;
 use super::plugins::Plugins;
 use super::xml;
-use crate::config::{Diagnostic, Level, mosquitto};
+use crate::config::{Diagnostic, Level, mosquitto, text};
 
 /// Bytes in one configuration file.
 const FILE_SIZE_MAX: u64 = 1024 * 1024;
@@ -328,7 +328,7 @@ fn lines(file: &Path, output: &mut Output) -> Vec<Line> {
         Ok(raw) => raw,
         Err(error) => return refuse(&format!("cannot be read: {error}")),
     };
-    let text = mosquitto::decode(&raw);
+    let text = text::decode_lossy(&raw);
     let file = Rc::<Path>::from(file);
     let is_xml = text.trim_start().starts_with('<');
     if is_xml || text.contains('\0') {

@@ -475,11 +475,10 @@ fn client(url: &Url, ca_file: Option<&Path>) -> Result<Client, Error> {
 fn certificates(file: &Path) -> Result<Vec<Certificate>, Error> {
     let bytes = std::fs::read(file)
         .map_err(|error| Error::Usage(format!("cannot read {}: {error}", file.display())))?;
-    let found = Certificate::from_pem_bundle(bytes.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(&bytes))
-        .unwrap_or_default();
+    let pem = crate::config::tls::pem_text(&bytes).unwrap_or_default();
+    let found = Certificate::from_pem_bundle(&pem).unwrap_or_default();
     if found.is_empty() {
-        let expected =
-            "it must be a PEM file in ASCII or UTF-8, with a -----BEGIN CERTIFICATE----- line";
+        let expected = "it must be a PEM file with a -----BEGIN CERTIFICATE----- line";
         return Err(Error::Usage(format!(
             "{} has no readable certificate; {expected}",
             file.display()

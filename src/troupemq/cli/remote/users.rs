@@ -668,7 +668,9 @@ pub(super) fn role(arguments: &RoleArgs) -> Result<(), Error> {
                     .map(move |topic| json!({ "topic": topic, "activity": activity }))
             });
             let body = match file {
-                Some(file) => crate::config::text::decode_lossy(&read_file(file)?).into_owned(),
+                Some(file) => crate::config::text::decode(&read_file(file)?)
+                    .map_err(|error| Error::Usage(format!("{} is {error}", file.display())))?
+                    .into_owned(),
                 None => json!({ "permissions": given.collect::<Value>() }).to_string(),
             };
             let answer = api.json(

@@ -1,8 +1,7 @@
 //! The configuration that a plan gives to every node.
 
 use crate::actor::context::resources::Resources;
-use crate::config::settings::SharedSubscriptionSettings;
-use crate::config::{self, Config, ResourceSettings, Schema, Settings};
+use crate::config::{self, Config, Schema, Settings};
 
 use crate::sim::clients::workload::{BY_PUBLISHER, BY_TOPIC, TENANTS, tenant_prefix};
 use crate::sim::machine::memory;
@@ -20,7 +19,6 @@ pub struct Setup {
 impl Setup {
     pub fn new(plan: &Plan) -> Self {
         let config = Schema::new()
-            .with::<SharedSubscriptionSettings>()
             .parse(file(plan).as_bytes(), "config.xml", &|_| None)
             .expect("the configuration of a plan");
         let mut settings = config::embedded_default()
@@ -34,10 +32,8 @@ impl Setup {
         lifecycle.server = true;
         lifecycle.session_taken_over = true;
         lifecycle.unspecified = true;
-        let mut limits = config
-            .section::<ResourceSettings>()
-            .map(ToOwned::to_owned)
-            .unwrap_or_default();
+        let mut limits = settings.resources;
+        let queues = settings.mqtt.queues;
         if plan.queues.has_small_budgets {
             limits.memory_budget = Some(16 * MIB);
             limits.queue_max_bytes = MIB / 2;
@@ -47,7 +43,7 @@ impl Setup {
         Self {
             settings,
             config,
-            resources: Resources::for_memory_limit(&limits, memory::LIMIT_BYTES),
+            resources: Resources::for_memory_limit(&limits, queues, memory::LIMIT_BYTES),
             has_presence: plan.has(Feature::Presence),
         }
     }

@@ -170,7 +170,6 @@ pub(super) fn find<'a>(value: &'a Value, path: &str) -> Option<&'a Value> {
 mod tests {
     use serde_json::json;
     use troupemq_config::Schema;
-    use troupemq_config::settings::RestApiSettings;
 
     use super::*;
 
@@ -184,8 +183,9 @@ mod tests {
             .parse(xml.as_bytes(), "c.xml", &|_| None)
             .unwrap();
         let settings = config
-            .section::<RestApiSettings>()
-            .unwrap()
+            .loaded
+            .settings
+            .rest_api
             .access
             .oidc
             .as_ref()

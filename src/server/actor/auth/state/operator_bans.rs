@@ -32,7 +32,7 @@ pub struct BanSet {
     client_ids: HashMap<String, u64>,
     networks: HashMap<Network, u64>,
     /// The prefix lengths in `networks`. A lookup tries each.
-    prefixes: BTreeSet<u32>,
+    prefixes: BTreeSet<u8>,
 }
 
 impl BanSet {

@@ -16,15 +16,15 @@ use crate::config::Config;
 use crate::config::client_template::attribute_names;
 use crate::config::mount_point::{COMPARED_AS, LIST_COMPARED_AS, MountPoint as Template};
 use crate::config::settings::{
-    ListenerOptions, OnDeniedPublish, SharedStrategy, SharedSubscriptionSettings,
+    ListenerSettings, OnDeniedPublish, SharedStrategy, SharedSubscriptionSettings,
 };
 use crate::mqtt::ReasonCode;
 use crate::session::mount::MountPoint;
 
 #[derive(Default)]
 pub(crate) struct TopicAccess {
-    /// The listeners that have a mount point, by name.
-    mounted: Vec<(String, ListenerOptions)>,
+    /// The listeners that have a mount point.
+    mounted: Vec<ListenerSettings>,
     /// The attributes that the mount points of this node use, including that of SSE.
     tenant_attributes: Vec<String>,
     /// `None` if any client may have no prefix.
@@ -37,12 +37,9 @@ pub(crate) struct TopicAccess {
 }
 
 impl TopicAccess {
-    /// The options of a listener, if it has a mount point.
-    pub(crate) fn mounted(&self, listener: &str) -> Option<&ListenerOptions> {
-        self.mounted
-            .iter()
-            .find(|(name, _)| name == listener)
-            .map(|(_, options)| options)
+    /// The settings of a listener, if it has a mount point.
+    pub(crate) fn mounted(&self, listener: &str) -> Option<&ListenerSettings> {
+        self.mounted.iter().find(|it| it.name == listener)
     }
 
     /// Whether the authenticators alone decide which topics a client reaches.
@@ -169,20 +166,17 @@ impl ServerContext {
     /// Sets the mount points, `<on-denied-publish>` and the settings of shared subscriptions.
     #[must_use]
     pub fn with_client_settings(mut self, config: &Config) -> Self {
-        let listeners = config
-            .loaded
-            .settings
+        let settings = &config.loaded.settings;
+        let mounted = settings
             .listeners
             .iter()
-            .map(|it| (it.name.clone(), config.listener_options(&it.name)));
-        self.topic_access.mounted = listeners
-            .filter(|(_, options)| options.mount_point.is_some())
-            .collect();
+            .filter(|it| it.mount_point.is_some());
+        self.topic_access.mounted = mounted.cloned().collect();
         self.topic_access.refuses_denied_publishes =
-            config.on_denied_publish() == OnDeniedPublish::Refuse;
-        self.topic_access.tenant_attributes = config.mount_point_attributes().to_vec();
-        self.topic_access.users_without_prefix = config.users_without_prefix().cloned();
-        self.topic_access.shared = config.shared_subscriptions();
+            settings.security.on_denied_publish == OnDeniedPublish::Refuse;
+        self.topic_access.tenant_attributes = settings.topic_access.mount_point_attributes.clone();
+        self.topic_access.users_without_prefix = settings.topic_access.users_without_prefix.clone();
+        self.topic_access.shared = settings.shared_subscriptions.clone();
         self
     }
 

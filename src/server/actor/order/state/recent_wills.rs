@@ -267,7 +267,11 @@ mod tests {
 
     fn for_node(memory_mib: u64) -> RecentWills {
         let settings = ResourceSettings::default();
-        RecentWills::new(&Resources::for_memory_limit(&settings, memory_mib << 20))
+        RecentWills::new(&Resources::for_memory_limit(
+            &settings,
+            Default::default(),
+            memory_mib << 20,
+        ))
     }
 
     fn at(index: u64) -> Position {

@@ -8,7 +8,7 @@ use tokio::sync::watch;
 use troupemq_server::reload::ReloadStatus;
 
 use crate::actor::ServerContext;
-use crate::config::settings::{OidcSettings, RestApiSettings};
+use crate::config::settings::OidcSettings;
 use crate::config::{self, Config};
 use crate::service::ServiceContext;
 use troupemq_http::rest::Access;
@@ -95,10 +95,8 @@ fn reload(
         );
     };
     // Without its settings, a listener that is still open would serve loopback without a login.
-    if let Some(api) = loaded
-        .section::<RestApiSettings>()
-        .filter(|api| api.enabled)
-    {
+    let api = &loaded.loaded.settings.rest_api;
+    if api.enabled {
         let mut wanted = api.access.clone();
         if keeps_oidc {
             tracing::warn!(
@@ -144,7 +142,7 @@ fn reload(
 }
 
 fn oidc_of(config: &Config) -> Option<&OidcSettings> {
-    config.section::<RestApiSettings>()?.access.oidc.as_ref()
+    config.loaded.settings.rest_api.access.oidc.as_ref()
 }
 
 /// Loading checks that no token is valid for both `<oidc>` and `<jwt>` of one file. A reload does
