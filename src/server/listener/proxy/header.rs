@@ -1,12 +1,13 @@
 //! Parses PROXY protocol headers, versions 1 and 2, as specified in
 //! <https://www.haproxy.org/download/3.2/doc/proxy-protocol.txt>.
 //!
-//! The parser is pure. It reports how many more bytes certainly belong to the header, so the caller
-//! never reads past it.
+//! ppp parses the fields. This module finds the end of a header, so that the caller never reads
+//! past it, limits its size, and verifies the checksum, which ppp does not. It is pure.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::SocketAddr;
 
 use bytestring::ByteString;
+use ppp::{v1, v2};
 
 const V1_PREFIX: &[u8] = b"PROXY ";
 /// Length of `PROXY UNKNOWN` and its line ending.
@@ -48,6 +49,26 @@ pub struct Header {
     pub tls: Option<ProxyTls>,
 }
 
+impl From<v2::IPv4> for Header {
+    fn from(of: v2::IPv4) -> Self {
+        Self {
+            source: Some((of.source_address, of.source_port).into()),
+            destination: Some((of.destination_address, of.destination_port).into()),
+            ..Self::default()
+        }
+    }
+}
+
+impl From<v2::IPv6> for Header {
+    fn from(of: v2::IPv6) -> Self {
+        Self {
+            source: Some((of.source_address, of.source_port).into()),
+            destination: Some((of.destination_address, of.destination_port).into()),
+            ..Self::default()
+        }
+    }
+}
+
 /// TLS between the client and the proxy.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ProxyTls {
@@ -72,6 +93,15 @@ pub enum HeaderError {
     Checksum,
 }
 
+impl From<v2::ParseError> for HeaderError {
+    fn from(error: v2::ParseError) -> Self {
+        match error {
+            v2::ParseError::AddressFamily(_) | v2::ParseError::Protocol(_) => Self::Kind,
+            _ => Self::Truncated,
+        }
+    }
+}
+
 /// Parses all bytes read so far.
 pub(super) fn parse(bytes: &[u8]) -> Result<Step, HeaderError> {
     if bytes.len() < V2_SIGNATURE.len() {
@@ -92,7 +122,7 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Step, HeaderError> {
 }
 
 fn version_1(bytes: &[u8]) -> Result<Step, HeaderError> {
-    let Some(line) = bytes.strip_suffix(b"\r\n") else {
+    if !bytes.ends_with(b"\r\n") {
         let ending = if bytes.ends_with(b"\r") { 1 } else { 2 };
         if bytes.len() + ending > V1_LEN_MAX {
             return Err(HeaderError::LineTooLong);
@@ -104,47 +134,25 @@ fn version_1(bytes: &[u8]) -> Result<Step, HeaderError> {
         return Ok(Step::More(
             ending.max(V1_LEN_MIN.saturating_sub(bytes.len())),
         ));
+    }
+    let header = match v1::Header::try_from(bytes)
+        .map_err(|_| HeaderError::Line)?
+        .addresses
+    {
+        v1::Addresses::Unknown => Header::default(),
+        // The library would accept a port with a sign.
+        _ if bytes.contains(&b'+') => return Err(HeaderError::Line),
+        v1::Addresses::Tcp4(addresses) => addresses.into(),
+        v1::Addresses::Tcp6(addresses) => addresses.into(),
     };
-    let line = str::from_utf8(line).map_err(|_| HeaderError::Line)?;
-    let mut words = line.split(' ').skip(1);
-    let v4 = match words.next() {
-        // The specification says to ignore the rest of the line.
-        Some("UNKNOWN") => return Ok(Step::Header(Header::default())),
-        Some("TCP4") => true,
-        Some("TCP6") => false,
-        _ => return Err(HeaderError::Line),
-    };
-    let words: Vec<&str> = words.collect();
-    let [source, destination, source_port, destination_port] = words.as_slice() else {
-        return Err(HeaderError::Line);
-    };
-    let address = |ip: &str, port: &str| -> Result<SocketAddr, HeaderError> {
-        let ip: IpAddr = ip.parse().map_err(|_| HeaderError::Line)?;
-        let digits = !port.is_empty()
-            && port.bytes().all(|b| b.is_ascii_digit())
-            && (port == "0" || !port.starts_with('0'));
-        if ip.is_ipv4() != v4 || !digits {
-            return Err(HeaderError::Line);
-        }
-        Ok(SocketAddr::new(
-            ip,
-            port.parse().map_err(|_| HeaderError::Line)?,
-        ))
-    };
-    let source = address(source, source_port)?;
-    let destination = address(destination, destination_port)?;
-    Ok(Step::Header(Header {
-        source: Some(source),
-        destination: Some(destination),
-        ..Header::default()
-    }))
+    Ok(Step::Header(header))
 }
 
 fn version_2(bytes: &[u8]) -> Result<Step, HeaderError> {
     let Some((fixed, body)) = bytes.split_first_chunk::<V2_FIXED_LEN>() else {
         return Ok(Step::More(V2_FIXED_LEN - bytes.len()));
     };
-    let [.., version_command, family, len_high, len_low] = *fixed;
+    let [.., version_command, _, len_high, len_low] = *fixed;
     let len = usize::from(u16::from_be_bytes([len_high, len_low]));
     let local = match version_command {
         0x20 => true,
@@ -157,32 +165,24 @@ fn version_2(bytes: &[u8]) -> Result<Step, HeaderError> {
     if body.len() < len {
         return Ok(Step::More(len - body.len()));
     }
-    let mut rest = Fields(body);
-    let mut header = Header {
-        local,
-        ..Header::default()
-    };
-    match family {
-        // The specification says to skip the rest of the header.
-        _ if local => return Ok(Step::Header(header)),
-        0x00 => return Ok(Step::Header(header)),
-        // Over TCP or UDP.
-        0x11 | 0x12 => {
-            (header.source, header.destination) =
-                rest.addresses::<4>(|ip| Ipv4Addr::from(ip).into())?
-        }
-        0x21 | 0x22 => {
-            (header.source, header.destination) =
-                rest.addresses::<16>(|ip| Ipv6Addr::from(ip).into())?
-        }
-        // Unix sockets: two paths.
-        0x31 | 0x32 => _ = rest.array::<216>()?,
-        _ => return Err(HeaderError::Kind),
+    // The specification says to skip the rest of such a header.
+    if local {
+        return Ok(Step::Header(Header {
+            local,
+            ..Header::default()
+        }));
     }
-    while let Some((kind, value)) = rest.tlv()? {
-        match kind {
-            TLV_SSL => header.tls = ssl(value)?,
-            TLV_CRC32C if !is_intact(bytes, value) => return Err(HeaderError::Checksum),
+    let parsed = v2::Header::try_from(bytes)?;
+    let mut header = match parsed.addresses {
+        v2::Addresses::IPv4(addresses) => addresses.into(),
+        v2::Addresses::IPv6(addresses) => addresses.into(),
+        v2::Addresses::Unspecified | v2::Addresses::Unix(_) => Header::default(),
+    };
+    for tlv in parsed.tlvs() {
+        let tlv = tlv?;
+        match tlv.kind {
+            TLV_SSL => header.tls = ssl(&tlv.value)?,
+            TLV_CRC32C if !is_intact(bytes, &tlv.value) => return Err(HeaderError::Checksum),
             _ => {}
         }
     }
@@ -190,14 +190,15 @@ fn version_2(bytes: &[u8]) -> Result<Step, HeaderError> {
 }
 
 fn ssl(value: &[u8]) -> Result<Option<ProxyTls>, HeaderError> {
-    let mut fields = Fields(value);
-    let [client] = fields.array()?;
-    let verified = fields.array::<4>()? == [0; 4];
+    let (&[client, verification @ ..], tlvs) = value
+        .split_first_chunk::<5>()
+        .ok_or(HeaderError::Truncated)?;
     let mut tls = ProxyTls::default();
-    while let Some((kind, value)) = fields.tlv()? {
+    for tlv in v2::TypeLengthValues::from(tlvs) {
+        let tlv = tlv?;
         // Ignore a certificate that failed the proxy's verification.
-        if kind == SSL_COMMON_NAME && verified {
-            tls.common_name = str::from_utf8(value).ok().map(ByteString::from);
+        if tlv.kind == SSL_COMMON_NAME && verification == [0; 4] {
+            tls.common_name = str::from_utf8(&tlv.value).ok().map(ByteString::from);
         }
     }
     Ok((client & CLIENT_SSL != 0).then_some(tls))
@@ -232,45 +233,6 @@ fn crc32c(bytes: impl Iterator<Item = u8>) -> u32 {
             }
         })
     })
-}
-
-/// A cursor over the fields of a header.
-struct Fields<'a>(&'a [u8]);
-
-impl<'a> Fields<'a> {
-    fn array<const N: usize>(&mut self) -> Result<[u8; N], HeaderError> {
-        let (array, rest) = self.0.split_first_chunk().ok_or(HeaderError::Truncated)?;
-        self.0 = rest;
-        Ok(*array)
-    }
-
-    /// Both addresses, then both ports.
-    fn addresses<const N: usize>(
-        &mut self,
-        ip: impl Fn([u8; N]) -> IpAddr,
-    ) -> Result<(Option<SocketAddr>, Option<SocketAddr>), HeaderError> {
-        let source = self.array()?;
-        let destination = self.array()?;
-        let source_port = self.array()?;
-        let destination_port = self.array()?;
-        let address = |bytes, port| Some(SocketAddr::new(ip(bytes), u16::from_be_bytes(port)));
-        Ok((
-            address(source, source_port),
-            address(destination, destination_port),
-        ))
-    }
-
-    /// The next type and value, or `None` at the end.
-    fn tlv(&mut self) -> Result<Option<(u8, &'a [u8])>, HeaderError> {
-        if self.0.is_empty() {
-            return Ok(None);
-        }
-        let [kind] = self.array()?;
-        let len = usize::from(u16::from_be_bytes(self.array()?));
-        let (value, rest) = self.0.split_at_checked(len).ok_or(HeaderError::Truncated)?;
-        self.0 = rest;
-        Ok(Some((kind, value)))
-    }
 }
 
 #[cfg(test)]
