@@ -1,7 +1,5 @@
 //! Converts `connection` blocks into the file of the bridge extension.
 
-use std::fs;
-
 use troupemq_mqtt::topic_filter;
 use troupemq_server::actor::auth::state::bridged_topics::is_brokers_own;
 
@@ -186,9 +184,8 @@ fn authentication(options: &mut Options, client_id: &str) -> Xml {
 
 /// Mosquitto's default. The remote broker may know the bridge by it, and hold a session for it.
 fn default_client_id(name: &str) -> String {
-    let host =
-        fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_else(|_| "troupemq".to_owned());
-    format!("{}.{name}", host.trim())
+    let system = rustix::system::uname();
+    format!("{}.{name}", system.nodename().to_string_lossy())
 }
 
 fn addresses(line: &Line, output: &mut Output) -> Vec<Xml> {

@@ -3,7 +3,6 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, TcpListener, ToSocketAddrs};
 use std::path::Path;
 
-use super::interfaces;
 use super::mount_point;
 use super::output::Output;
 use super::proxy;
@@ -109,6 +108,16 @@ fn loopback() -> Vec<IpAddr> {
     [IpAddr::from(Ipv4Addr::LOCALHOST)]
         .into_iter()
         .chain(has_ipv6().then_some(Ipv6Addr::LOCALHOST.into()))
+        .collect()
+}
+
+/// The IPv4 addresses of a network interface. There is none for an unknown name.
+fn interface_addresses(name: &str) -> Vec<IpAddr> {
+    let all = if_addrs::get_if_addrs().unwrap_or_default();
+    all.iter()
+        .filter(|interface| interface.name == name)
+        .map(if_addrs::Interface::ip)
+        .filter(IpAddr::is_ipv4)
         .collect()
 }
 
@@ -225,10 +234,7 @@ fn addresses(
     let mut found: Vec<IpAddr> = match (websocket, host) {
         (false, _) => Vec::new(),
         (true, "lo" | "lo0") => loopback(),
-        (true, _) => interfaces::addresses(host)
-            .into_iter()
-            .map(IpAddr::V4)
-            .collect(),
+        (true, _) => interface_addresses(host),
     };
     if found.is_empty() {
         found.extend(
@@ -519,4 +525,16 @@ fn openssl_name(iana: &str) -> String {
         .replace("AES_", "AES")
         .replace("POLY1305_SHA256", "POLY1305");
     name.replace('_', "-")
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_interface_gives_its_ipv4_addresses() {
+        let found = interface_addresses("lo");
+        assert!(found.contains(&Ipv4Addr::LOCALHOST.into()) && found.iter().all(IpAddr::is_ipv4));
+        assert!(interface_addresses("no-such-interface").is_empty());
+    }
 }

@@ -9,7 +9,6 @@ mod bridges;
 mod differences;
 #[cfg(any(test, feature = "fuzzing"))]
 pub(crate) mod fuzz;
-mod interfaces;
 mod leftover;
 mod limits;
 mod listeners;
