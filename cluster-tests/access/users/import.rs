@@ -99,15 +99,15 @@ async fn a_csv_file_gives_the_right_logins_or_names_its_line() {
             "On line 2: a role does not exist",
         ),
         (
-            "username,password\na,pw\nTotal,1\n".to_owned(),
-            "On line 3: the row looks like a sum",
+            "username,password,blocked\na,secret,yes\n".to_owned(),
+            "is unknown; rename or remove it",
         ),
         (
-            "username,password,note\na,pw,\"x\nb,secret,\"y\n".to_owned(),
+            "username,password,notes\na,pw,\"x\nb,secret,\"y\n".to_owned(),
             "On line 2: a quotation mark is not closed",
         ),
         (
-            "username,password,note\na,\"sec\"ret,\n".to_owned(),
+            "username,password,notes\na,\"sec\"ret,\n".to_owned(),
             "On line 2: a quotation mark is not closed",
         ),
     ] {
@@ -123,9 +123,9 @@ async fn a_csv_file_gives_the_right_logins_or_names_its_line() {
         .await;
     for file in [
         "\u{feff}username,password\na,pw\n\u{feff}username,password\nb,pw\nbare,new\n",
-        "username,password,roles,note,enabled\nold,new,,user,enabled\n",
-        "username,password,disabled,clientIds\nc,pw,true,\nd,pw,no,d-1;d-2\ne,pw,disabled,\n",
-        "username,password,address\nf,pw,\"Hall 2\nRow 5, shelf 3, top\"\n",
+        "username,password,roles,notes,enabled\nold,new,,user,true\n",
+        "username,password,disabled,clientIds\nc,pw,true,\nd,pw,no,d-1;d-2\ne,pw,YES,\n",
+        "username,password,remarks\nf,pw,\"Hall 2\nRow 5, shelf 3, top\"\n",
     ] {
         let (status, body) = import(&api, file.to_owned()).await;
         assert_eq!(status, 200, "{file}: {body}");

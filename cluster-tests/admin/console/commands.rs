@@ -122,7 +122,7 @@ async fn users_roles_and_certificates_are_managed() {
     cli.fails(&["user", "disable", "cra"], 1, "not found");
     has(&["user", "disable", "car"], "disabled");
     assert_eq!(car.closed().await, Some(ReasonCode::NotAuthorized));
-    std::fs::write(&file, "name,password\nbus,pw\n").unwrap();
+    std::fs::write(&file, "username,password\nbus,pw\n").unwrap();
     has(
         &["user", "import", file.to_str().unwrap(), "--role", "device"],
         "imported users: 1",

@@ -45,14 +45,14 @@ fn read(raw: impl Into<Vec<u8>>) -> Result<Vec<String>, String> {
 
 #[test]
 fn csv_is_read_as_spreadsheets_save_it() {
-    let utf16: Vec<u8> = "\u{feff}User Name\tPassword\tRole\r\njörg\tpä\tdevice\r\n"
+    let utf16: Vec<u8> = "\u{feff}User Name\tPassword\tRoles\r\njörg\tpä\tdevice\r\n"
         .encode_utf16()
         .flat_map(u16::to_le_bytes)
         .collect();
     assert_eq!(read(utf16).unwrap(), ["2 jörg pä device"]);
     for (text, expected) in [
         (
-            "\u{feff}name,password,roles\r\na,\"p,\"\"w\",\"device, read all\"\r\n",
+            "\u{feff}USERNAME,password,roles\r\na,\"p,\"\"w\",\"device, read all\"\r\n",
             "2 a p,\"w device+read all",
         ),
         (
@@ -60,30 +60,27 @@ fn csv_is_read_as_spreadsheets_save_it() {
             "7 007 p,w device",
         ),
         (
-            "password,Name,username,note,enabled\rpw,Ann,a,\"two\rlines\",WAHR",
+            "password,Remarks,username,notes,enabled\rpw,Ann,a,\"two\rlines\",WAHR",
             "2 a pw  true",
         ),
         (
-            "user, password, roles\na, pw, device read\n",
+            "username, password, roles\na, pw, device read\n",
             "2 a pw device+read",
         ),
         (
-            "user,password,,\n=\"007\",5\"x,,\nuser,password,,\n",
+            "username,password,,\n=\"007\",5\"x,,\nusername,password,,\n",
             "2 007 5\"x ",
         ),
-        ("username,new password,is_active\na,pw,f\n", "2 a pw  false"),
-        ("username,password,status\na,pw,shipped\n", "2 a pw "),
-        (
-            "| user | password |\n| --- | :-- |\n| a | pw |\n",
-            "3 a pw ",
-        ),
-        ("user,password,roles\na,pw,device,\n", "2 a pw device"),
+        ("username,password,enabled\na,pw,f\n", "2 a pw  false"),
+        (",username,password\n0,a,pw\n", "2 a pw "),
+        ("username,password\nTotal,1\n", "2 Total 1 "),
+        ("username,password,roles\na,pw,device,\n", "2 a pw device"),
         ("username\nuser\n", "2 user - "),
     ] {
         assert_eq!(read(text).unwrap(), [expected], "{text}");
     }
     assert_eq!(
-        read(b"user,password,town\na,pw,K\xF6ln\n").unwrap(),
+        read(b"username,password,notes\na,pw,K\xF6ln\n").unwrap(),
         ["2 a pw "]
     );
 }
@@ -97,13 +94,13 @@ fn a_bad_row_is_named_by_its_line_and_without_its_password() {
         (b"b,secret,device,\"note\nc,pw,device,\"x\"", "not closed"),
         (b"b,secret ,device,", "ends with a space"),
         (b"8.61234E+14,secret,device,", "changed by a spreadsheet"),
-        (b"b,#NAME?,device,", "changed by a spreadsheet"),
+        (b"b,#NAME?,device,", "stands for a missing value"),
         (b"b,secret\xE4,device,", "not UTF-8"),
         (b"a,secret,device,", "is on line 2"),
     ] {
         let error = read(
             [
-                b"user,password,roles,note\r\na,pw,device,\"x\r\ny\"\r\n\r\n",
+                b"username,password,roles,notes\r\na,pw,device,\"x\r\ny\"\r\n\r\n",
                 row,
             ]
             .concat(),
@@ -114,16 +111,16 @@ fn a_bad_row_is_named_by_its_line_and_without_its_password() {
             "{why}: {error}"
         );
     }
-    let many = read(format!("user,password\n{}", "a\n".repeat(25))).unwrap_err();
+    let many = read(format!("username,password\n{}", "a\n".repeat(25))).unwrap_err();
     assert!(
         many.contains("line 11:") && many.ends_with("And 15 more."),
         "{many}"
     );
     for (text, why) in [
         ("a,pw\n", "no header"),
-        ("user,password\n", "no user"),
+        ("username,password\n", "no user"),
         ("PK\x03\x04", "workbook"),
-        ("user,pass,pass\n", "repeats"),
+        ("username,password,Password\n", "repeats"),
     ] {
         assert!(read(text).unwrap_err().contains(why), "{text}");
     }
@@ -176,14 +173,16 @@ fn the_files_of_file_rbac_and_mosquitto_keep_their_hashes() {
 #[test]
 fn a_row_that_would_give_a_wrong_login_is_refused() {
     for (text, why) in [
-        ("user,password\na,NULL\n", "line 2: the password stands for"),
-        ("user,password\na,\\N\n", "line 2: the password stands for"),
         (
-            "user,password\na,********\n",
+            "username,password\na,NULL\n",
             "line 2: the password stands for",
         ),
         (
-            "user,password\na,pbkdf2_sha256$600000$secret$secret\n",
+            "username,password\na,\\N\n",
+            "line 2: the password stands for",
+        ),
+        (
+            "username,password\na,$2b$12$secret\n",
             "line 2: the password is a hash",
         ),
         (
@@ -191,25 +190,26 @@ fn a_row_that_would_give_a_wrong_login_is_refused() {
             "line 2: the row has only 3",
         ),
         (
-            "user,password,salt\na,secret,x\n",
+            "username,password,salt\na,secret,x\n",
             "line 1: the file has salts",
         ),
         (
-            "user,password,note\na,se,cret,\n",
+            "username,password,notes\na,se,cret,\n",
             "line 2: the row has more cells",
         ),
         (
-            "user,password,status\na,secret,Disabled\n",
-            "line 2: the status says",
+            "username,password,status\na,secret,Disabled\n",
+            "line 1: column 3 (\"status\") is unknown",
         ),
         (
-            "user,password\na,pw\npassword,device\nsecret,b\n",
+            "username,password\na,pw\npassword,device\nsecret,b\n",
             "line 3: the row is a header",
         ),
         (
-            "user,password\na,pw\nTotal users,1\n",
-            "line 3: the row looks like a sum",
+            "username,password,blocked\na,secret,yes\n",
+            "line 1: column 3 (\"blocked\") is unknown; rename or remove it",
         ),
+        ("username,secret\nb,other\n", "line 1: column 2 is unknown"),
     ] {
         let error = read(text).unwrap_err();
         assert!(
@@ -225,14 +225,13 @@ fn what_is_not_imported_is_named_without_a_password() {
     assert!(
         warnings("a,pw\nb,pw\nusername,password\nv,pw\n")[0].contains("not imported (line 1, 2)")
     );
-    assert_eq!(warnings("user,secret\nb,other\n"), ["column 2 is ignored"]);
     assert!(warnings("Devices,\nusername,password\nv,pw\n").is_empty());
 }
 
 #[test]
 fn a_column_sets_an_attribute_unless_its_cell_is_empty() {
     let contents = read_with(
-        "user;Attr.teamId\na;acme/\nb;\nc;=\"\"\n",
+        "username;Attr.teamId\na;acme/\nb;\nc;=\"\"\n",
         &ImportOptions::default(),
     )
     .unwrap();
@@ -251,14 +250,17 @@ fn a_column_sets_an_attribute_unless_its_cell_is_empty() {
     );
     assert!(contents.warnings.is_empty());
     for (text, why) in [
-        ("user,attr.a b\na,x\n", "line 1: the attribute name"),
-        ("user,attr.a,attr.a\na,x,y\n", "line 1: column 3 repeats"),
+        ("username,attr.a b\na,x\n", "line 1: the attribute name"),
         (
-            "user,attr.a\na,NULL\n",
-            "line 2: the attribute a stands for",
+            "username,attr.a,attr.a\na,x,y\n",
+            "line 1: column 3 repeats",
         ),
         (
-            "user,password,attr.a\na,se,cret,\n",
+            "username,attr.a\na,NULL\n",
+            "line 2: the attribute stands for",
+        ),
+        (
+            "username,password,attr.a\na,se,cret,\n",
             "line 2: the row has more cells",
         ),
     ] {

@@ -55,7 +55,7 @@ pub fn user_import(data: &[u8]) {
 fn check_round_trip(data: &[u8]) {
     let Some(first) = data.first() else { return };
     let choice = usize::from(*first);
-    let delimiter = [',', ';', '\t', '|'][choice % 4];
+    let delimiter = [',', ';', '\t'][choice / 3 % 3];
     let end = ["\n", "\r\n", "\r"][choice % 3];
     // The letters at both ends keep a password from looking like padding, a number or a formula.
     let password = |piece: &[u8]| {

@@ -37,7 +37,7 @@ pub(super) fn is_json(text: &str) -> bool {
     )
 }
 
-/// `is_unicode` is false if the encoding of the text was guessed.
+/// `is_unicode` is false if the text had invalid bytes.
 pub(super) fn read(
     text: &str,
     is_unicode: bool,
