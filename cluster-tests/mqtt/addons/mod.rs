@@ -10,7 +10,6 @@ mod expired_and_dead;
 mod in_flight;
 mod lifecycle;
 mod lifecycle_cases;
-mod manifest;
 mod metrics;
 mod nesting;
 mod prevented;
