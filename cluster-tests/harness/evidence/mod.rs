@@ -3,7 +3,6 @@
 //! `guarantees` maps the documented guarantees to tests, `source` checks that the suite runs a
 //! cited test, and `results` reads the outcome of a run, from which each tier prints its report.
 
-pub mod cases;
 mod guarantees;
 mod results;
 pub mod source;
@@ -97,6 +96,7 @@ fn print_report(tier: Tier) {
     let mut verdict = "proved in this run";
     if tier == Tier::First {
         verdict = "passed their first test";
+        guarantees.retain(|guarantee| guarantee.is_in_first_tier);
         for guarantee in &mut guarantees {
             guarantee.tests.truncate(1);
         }
@@ -111,7 +111,7 @@ fn print_report(tier: Tier) {
         guarantees.len()
     );
     for guarantee in &unproved {
-        println!("Not proved: {}: {}", guarantee.page, guarantee.quote);
+        println!("Not proved: {}", guarantee.title);
     }
     assert!(
         missing.is_empty(),
