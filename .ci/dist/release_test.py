@@ -22,7 +22,7 @@ class Platforms(unittest.TestCase):
     def test_the_archive_and_the_image_are_built_for_arm64_with_large_pages(self) -> None:
         workflow = (ROOT / ".github/workflows/release.yml").read_text()
         for job in ("archive", "image"):
-            self.assertIn("{arch: arm64, runner: ubuntu-24.04-arm}", workflow.split(f"\n  {job}:\n")[1].split("steps:")[0])
+            self.assertIn("{arch: arm64, runner: ubuntu-26.04-arm}", workflow.split(f"\n  {job}:\n")[1].split("steps:")[0])
         self.assertIn('imagetools create --tag "$image" "$image-amd64" "$image-arm64"', workflow)
         self.assertIn('AARCH64_UNKNOWN_LINUX_GNU_JEMALLOC_SYS_WITH_LG_PAGE = "16"', (ROOT / ".cargo/config.toml").read_text())
         self.assertIn("\n!.cargo\n", (ROOT / ".dockerignore").read_text())

@@ -15,7 +15,7 @@ concurrency:
 
 jobs:
   lints-and-unit-tests:
-    runs-on: ubuntu-24.04
+    runs-on: ubuntu-26.04
     timeout-minutes: 60
     container:
       image: rust:1.100-bookworm
@@ -23,7 +23,7 @@ jobs:
     env:
       CARGO_PROFILE_DEV_DEBUG: "0"
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - uses: ./.github/actions/test-tools
@@ -33,10 +33,10 @@ jobs:
 
   # `make run` has its own profile, features and allocator.
   quick-start:
-    runs-on: ubuntu-24.04
+    runs-on: ubuntu-26.04
     timeout-minutes: 30
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - run: rustup toolchain install
@@ -50,17 +50,17 @@ jobs:
           target/fast/troupemq bench pubsub 127.0.0.1:1883 --pairs 2 --rate 20 --duration 2 --quiet
 
   docs:
-    runs-on: ubuntu-24.04
+    runs-on: ubuntu-26.04
     timeout-minutes: 10
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - run: make docs
 
   # Includes the unit tests, because a guarantee counts as proved only by the tests of one run.
   test:
-    runs-on: ubuntu-24.04
+    runs-on: ubuntu-26.04
     timeout-minutes: 120
     # The tests install Debian packages, create network namespaces and mount file systems.
     # Those with a memory limit create a group below the root of cgroup v2.
@@ -68,14 +68,14 @@ jobs:
       image: rust:1.100-bookworm
       options: --privileged --init --cgroupns host
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - uses: ./.github/actions/test-tools
       - uses: ./.github/actions/cache
       - run: .ci/run --no-lints
       - if: failure()
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v7
         with:
           name: test-results
           path: |

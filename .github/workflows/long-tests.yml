@@ -10,7 +10,7 @@ permissions:
 
 jobs:
   slow-tests:
-    runs-on: ubuntu-24.04
+    runs-on: ubuntu-26.04
     timeout-minutes: 120
     # The tests install Debian packages, create network namespaces and mount file systems.
     # Those with a memory limit create a group below the root of cgroup v2.
@@ -20,7 +20,7 @@ jobs:
     env:
       CARGO_PROFILE_DEV_DEBUG: "0"
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - uses: ./.github/actions/test-tools
@@ -29,7 +29,7 @@ jobs:
           shared-key: long-tests
       - run: make test-slow
       - if: failure()
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v7
         with:
           name: slow-test-results
           path: |
@@ -37,7 +37,7 @@ jobs:
             target/histories
 
   containers:
-    runs-on: ubuntu-24.04
+    runs-on: ubuntu-26.04
     timeout-minutes: 180
     # The tests start their own Docker engine, which creates cgroups.
     container:
@@ -46,7 +46,7 @@ jobs:
     env:
       CARGO_PROFILE_DEV_DEBUG: "0"
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - uses: ./.github/actions/test-tools
@@ -59,7 +59,7 @@ jobs:
         run: test -z "$(find target/containers -name '*.skipped')"
 
   upgrade:
-    runs-on: ubuntu-24.04
+    runs-on: ubuntu-26.04
     timeout-minutes: 180
     # The tests install Debian packages, create network namespaces and mount file systems.
     container:
@@ -68,7 +68,7 @@ jobs:
     env:
       CARGO_PROFILE_DEV_DEBUG: "0"
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
           # The releases are built from the history.
@@ -81,10 +81,10 @@ jobs:
 
   # The local cluster of `make test-kubernetes` needs cgroup v1, so this job uses the runner's kind.
   kubernetes:
-    runs-on: ubuntu-24.04
+    runs-on: ubuntu-26.04
     timeout-minutes: 180
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
           # One test upgrades from a released chart.

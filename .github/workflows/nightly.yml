@@ -18,7 +18,7 @@ jobs:
 
   # Has no cache, because it builds the newest dependencies.
   install:
-    runs-on: ubuntu-24.04
+    runs-on: ubuntu-26.04
     timeout-minutes: 180
     # The image in which the release archive is built.
     container:
@@ -27,7 +27,7 @@ jobs:
     env:
       CARGO_PROFILE_DEV_DEBUG: "0"
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
           # Cargo cannot install from a shallow clone.
@@ -38,7 +38,7 @@ jobs:
       - run: make test-install
 
   simulator:
-    runs-on: ubuntu-24.04
+    runs-on: ubuntu-26.04
     timeout-minutes: 120
     strategy:
       fail-fast: false
@@ -50,7 +50,7 @@ jobs:
       # Memory grows with each seed, so one process runs only a few hundred.
       SEEDS: "300"
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - run: rustup toolchain install
@@ -61,10 +61,10 @@ jobs:
           make sim ARGS="$PLANS --keep-going --seeds $first..$((first + SEEDS))"
 
   fuzz:
-    runs-on: ubuntu-24.04
+    runs-on: ubuntu-26.04
     timeout-minutes: 120
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - run: rustup toolchain install
@@ -74,16 +74,16 @@ jobs:
       - run: cargo install cargo-fuzz --locked
       - run: make fuzz TIME=180
       - if: failure()
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v7
         with:
           name: fuzz-artifacts
           path: fuzz/artifacts
 
   advisories:
-    runs-on: ubuntu-24.04
+    runs-on: ubuntu-26.04
     timeout-minutes: 30
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - run: rustup toolchain install

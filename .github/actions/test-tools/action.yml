@@ -13,6 +13,6 @@ runs:
     - uses: taiki-e/install-action@v2
       with:
         tool: cargo-nextest
-    - uses: mamba-org/setup-micromamba@v2
+    - uses: mamba-org/setup-micromamba@v3
       with:
         init-shell: none
