@@ -2,6 +2,7 @@
 #
 #   docker build -t troupemq .                                  # optimised, with every feature
 #   docker build --build-arg BUILD=quick -t troupemq:trial .    # the quick build of `make run`
+#   docker build --build-arg BUILD=fat-lto -t troupemq .        # as published: a longer build that needs a little less CPU
 #
 # Folders, ports, user and environment match HiveMQ's image, so existing mounts and variables keep working (docs/containers.md).
 # `make image` builds the last stage from a binary that is already built.

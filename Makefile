@@ -12,7 +12,8 @@ endif
 endif
 
 CARGO ?= cargo
-# For `make run`, `make cluster` and `make try-kubernetes`: `all`, or a list of kafka, mongodb, postgresql and grpc. Not read from the environment.
+# For `make run`, `make cluster` and `make try-kubernetes`: `all`, or a list of kafka, mongodb, postgresql and grpc.
+# For `make test`: `all`. Not read from the environment.
 FEATURES :=
 # The config.xml of `make run`. Not read from the environment.
 CONFIG :=
@@ -64,8 +65,8 @@ export PATH := $(CURDIR)/$(TEST_PROGRAMS)/nodejs/bin:$(PATH):$(CURDIR)/$(TEST_PR
 # Debug information takes long to build and to link. A panic still names its line.
 export CARGO_PROFILE_DEV_DEBUG ?= 0
 
-.PHONY: help build-tools build build-fast dist check test-build test-install test-upgrade run cluster image test bench bench-program bench-cluster bench-addons bench-storms bench-bounds bench-lab bench-micro fuzz sim lint alert-rules fmt clean test-needs test-commands test-containers container-needs test-kubernetes try-kubernetes \
-  test-all test-rest test-basics fixture test-nextest test-node test-python test-slow test-peers bench-kafka bench-mongodb bench-postgresql bench-sse bench-kubemq bench-rest bench-scale bench-stored-queues
+.PHONY: help build-tools build build-fat-lto build-fast dist check test-build test-install test-upgrade run cluster image test bench bench-program bench-cluster bench-addons bench-storms bench-bounds bench-lab bench-micro fuzz sim lint alert-rules fmt clean test-needs test-commands test-containers container-needs test-kubernetes try-kubernetes \
+  test-all test-rest test-first-build test-basics fixture test-nextest test-node test-python test-slow test-peers bench-kafka bench-mongodb bench-postgresql bench-sse bench-kubemq bench-rest bench-scale bench-stored-queues
 
 # Lists these targets first, and each other target with a description under the heading above it.
 MAIN_TARGETS := run cluster build check test bench
@@ -84,6 +85,11 @@ build-tools:
 build: build-tools ## Build the optimised program with every feature: target/release/troupemq
 	$(CARGO) build --release --bin troupemq
 
+# The program of the archives and the benchmarks.
+FAT_LTO := target/fat-lto/troupemq
+build-fat-lto: build-tools
+	$(CARGO) build --profile fat-lto --bin troupemq
+
 QUICK_BUILD = CARGO="$(CARGO)" BUILD_TOOLS="$(BUILD_TOOLS)" KAFKA_TOOLS="$(KAFKA_TOOLS)" "$(SETUP)/quick_build.sh" "$(FEATURES)"
 build-fast:
 	@$(QUICK_BUILD) $(if $(CONFIG),"$(CONFIG)")
@@ -98,8 +104,8 @@ cluster: ## Start three nodes on this machine; Ctrl-C stops them
 
 ### Packages and releases
 
-dist: build ## Make a release archive in target/dist
-	@.ci/dist/archive.sh target/release/troupemq target/dist
+dist: build-fat-lto ## Make a release archive in target/dist
+	@.ci/dist/archive.sh $(FAT_LTO) target/dist
 
 .PHONY: release test-release
 release: ## Set VERSION=1.2.3 in every file, date the changelog, commit and tag; pushes nothing
@@ -128,9 +134,18 @@ HAS_NEXTEST = $(CARGO) nextest --version >/dev/null 2>&1
 # A crate's optional parts are features that only the root package turns on.
 CHECKED = $(if $(filter root troupemq,$(CRATE)),-p troupemq,-p troupemq-$(CRATE) --all-features)
 
-test-build: export RUSTC_WRAPPER ?= $(SCRIPTS)/rustc
+# `make test` alone builds less: no optional feature, and no unit tests of the crates that only the second tier tests.
+# With FEATURES=all it uses the build of the other targets.
+SECOND_TIER_CRATES := troupemq-cluster troupemq-connectors troupemq-kubemq
+FIRST_TIER_OPTIONS := $(if $(FEATURES),,--no-default-features $(SECOND_TIER_CRATES:%=--exclude %))
+BUILD_TESTS = PATH="$(SCRIPTS)/path:$$PATH" $(CARGO) build --profile test --workspace --bins --examples --tests
+
+test-build test-first-build: export RUSTC_WRAPPER ?= $(SCRIPTS)/rustc
 test-build: build-tools
-	PATH="$(SCRIPTS)/path:$$PATH" $(CARGO) build --profile test --workspace --bins --examples --tests
+	$(BUILD_TESTS)
+
+test-first-build: test-basics
+	$(BUILD_TESTS) $(FIRST_TIER_OPTIONS)
 
 check: build-tools ## Build CRATE=server alone, and run its unit tests
 	@if $(HAS_NEXTEST); then \
@@ -139,12 +154,13 @@ check: build-tools ## Build CRATE=server alone, and run its unit tests
 	  $(CARGO) test $(CHECKED) -- --skip ::slow::; \
 	fi
 
-RUN_TESTS = CARGO="$(CARGO)" $(UNDER_TEST) RUST_TEST_THREADS=$(TEST_THREADS) python3 -B "$(SCRIPTS)/tier.py"
+RUN_TESTS = CARGO="$(CARGO)" SECOND_TIER_CRATES="$(SECOND_TIER_CRATES)" $(UNDER_TEST) RUST_TEST_THREADS=$(TEST_THREADS) python3 -B "$(SCRIPTS)/tier.py"
 
-test: test-basics test-build ## Run the unit tests, MQTT's conformance, the releases' data and a test of each guarantee
-	@$(RUN_TESTS) first
+test: test-first-build ## Run most unit tests, MQTT's conformance, the releases' data and a test of each guarantee
+	@$(RUN_TESTS) first $(FIRST_TIER_OPTIONS)
 	@cat target/conformance/*.txt
-	@echo "Left out: most tests of the simulator and of real clusters, and all that need root or third-party programs."
+	@echo "Left out: the crates $(SECOND_TIER_CRATES:troupemq-%=src/%), most tests of the simulator and of real clusters,"
+	@echo "and all that need root, a Cargo feature or third-party programs."
 	@echo "make test-rest runs those now, and make test-all runs both. They install Debian packages; see docs/testing.md."
 
 test-all: ## Run the tests of make test and all others: the simulator, faults, third-party clients and servers
@@ -230,9 +246,9 @@ sim: ## Simulate clusters under faults: ARGS='--seeds 1..100 --nodes 3 --hours 1
 
 # `cargo bench` rebuilds the binary with the features of the tests, so the benchmarks measure a copy of the real one.
 MEASURED = TROUPEMQ_BENCH_BROKER="$${TROUPEMQ_BENCH_BROKER:-$(CURDIR)/target/bench/troupemq}"
-BENCH = $(MEASURED) $(CARGO) bench --bench suites --
-bench-program: build
-	@install -D target/release/troupemq target/bench/troupemq
+BENCH = $(MEASURED) $(CARGO) bench --profile fat-lto --bench suites --
+bench-program: build-fat-lto
+	@install -D $(FAT_LTO) target/bench/troupemq
 
 # benches/side_by_side/settings.rs lists the variables; TROUPEMQ_BENCH_QUICK=1 is a smoke test. A whole run on a quiet machine writes benches/RESULTS.md.
 # The optimised program also makes the load, so the runner shares the build of the tests.
@@ -291,7 +307,7 @@ bench-stored-queues: bench-program ## Measure memory, restart and rates with a m
 
 # A filter by name: ARGS='match'.
 bench-micro: ## Measure the pure modules: codec, session, queue, routing, apply
-	$(CARGO) bench --bench micro -- $(ARGS)
+	$(CARGO) bench --profile fat-lto --bench micro -- $(ARGS)
 
 ### Source code
 
@@ -354,7 +370,8 @@ console-pictures: build test-commands $(NODE)/.done ## Take the manual's picture
 
 # All that `make test` needs. None of these packages has a service.
 test-basics:
-	@$(CHECK_TOOLS) $(BUILD_TOOLS) $(KAFKA_TOOLS) python3:python3
+	$(if $(filter-out all,$(FEATURES)),$(error FEATURES: the tests take only `all`))
+	@$(CHECK_TOOLS) $(BUILD_TOOLS) $(if $(FEATURES),$(KAFKA_TOOLS)) python3:python3
 	@[ "$(TROUPEMQ_SKIP_INTEROP)" = 1 ] || $(INSTALL_NEXTEST)
 
 # Installs third-party clients and tools. TROUPEMQ_SKIP_INTEROP=1 skips them and their tests.

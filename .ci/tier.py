@@ -1,12 +1,13 @@
 """Runs a tier of the tests, and reports the guarantees and normative statements that it proved.
 
-usage: tier.py first|rest|all
+usage: tier.py first|rest|all [OPTIONS OF THE BUILD]
 
-  first  `make test`: the unit tests, MQTT's conformance, the releases' fixtures and the first test of each guarantee
+  first  `make test`: most unit tests, MQTT's conformance, the releases' fixtures and the first test of each guarantee
   rest   `make test-rest`: the other tests. Its report also counts the results that `first` has left.
   all    `make test-all`: both in one run
 
-The Makefile builds the tests first, and sets CARGO and TROUPEMQ_BIN.
+The Makefile builds the tests first, and passes the same options of Cargo, so that nothing is built again.
+It sets CARGO, TROUPEMQ_BIN, and SECOND_TIER_CRATES: the packages whose unit tests are in the second tier.
 """
 
 import os
@@ -24,16 +25,23 @@ JUNIT = TARGET / "nextest/default/junit.xml"
 # The tests leave notes in these folders, for the summary.
 NOTES = ("conformance", "faults", "containers", "skipped")
 CARGO = shlex.split(os.environ.get("CARGO", "cargo"))
+BUILD = ["--workspace", *sys.argv[2:]]
+SECOND_TIER_CRATES = os.environ.get("SECOND_TIER_CRATES", "").split()
 
 # The first tier has the black-box tests with one of these in their name. The last selects the releases' fixtures.
 SUBJECTS = ("harness::", "mqtt::conformance::", "_of_commit_")
 SIMULATOR = "src/troupemq/sim/"
 
 
+def first_tests_of_guarantees() -> list[str]:
+    """Each as `path::function`. An entry that begins with `second tier` has none."""
+    guarantees = (SOURCE / "harness/evidence/guarantees.txt").read_text()
+    return re.findall(r"^[^#\s].*\n(?:#.*\n)*    (\S+::\S+)", guarantees, re.MULTILINE)
+
+
 def cited_tests() -> list[tuple[str, str]]:
     """The first tier's black-box and simulator tests beyond SUBJECTS, each as its module and its function."""
-    guarantees = (SOURCE / "harness/evidence/guarantees.txt").read_text()
-    cited = re.findall(r"^[^#\s].*\n(?:#.*\n)*    (\S+)", guarantees, re.MULTILINE)
+    cited = first_tests_of_guarantees()
     for statements in (SOURCE / "mqtt/conformance").glob("statements_*.txt"):
         proofs = re.findall(r"^    test: (\S+)", statements.read_text(), re.MULTILINE)
         cited += [test for test in proofs if "/interop/" not in test]
@@ -46,9 +54,10 @@ def cited_tests() -> list[tuple[str, str]]:
 
 
 def nextest_filter(tier: str) -> str:
+    packages = " | ".join(f"package({name})" for name in ("cluster-tests", *SECOND_TIER_CRATES))
     first = " | ".join(
         [
-            "not (package(cluster-tests) | package(troupemq) & test(/^sim::/))",
+            f"not ({packages} | package(troupemq) & test(/^sim::/))",
             *(f"test(~{subject})" for subject in SUBJECTS),
             *(f"test(/^{module}::(.*::)?{function}$/)" for module, function in cited_tests()),
         ]
@@ -57,20 +66,20 @@ def nextest_filter(tier: str) -> str:
 
 
 def cargo_test_arguments(tier: str) -> list[list[str]]:
-    """`cargo test` has no filter expressions, so a tier takes two runs."""
+    """`cargo test` has no filter expressions, so a tier takes two runs, and the second tier repeats the unit tests."""
     names = [*SUBJECTS, *(f"::{function}" for _, function in cited_tests())]
     skips = [f"--skip={name}" for name in names]
     targets = ["--lib", *(f"--test={file.stem}" for file in SOURCE.parent.glob("src/*/tests/*.rs"))]
     return {
         "first": [[*targets, "--", "--skip=sim::"], ["--lib", "--test=cluster-tests", "--", *names]],
-        "rest": [["--lib", "--", "sim::", *skips], ["--test=cluster-tests", "--", *skips]],
+        "rest": [["--lib", "--", *skips], ["--test=cluster-tests", "--", *skips]],
         "all": [["--"]],
     }[tier]
 
 
 def run_nextest(tier: str) -> int:
     JUNIT.unlink(missing_ok=True)
-    status = subprocess.call([*CARGO, "nextest", "run", "--workspace", "-E", nextest_filter(tier)])
+    status = subprocess.call([*CARGO, "nextest", "run", *BUILD, "-E", nextest_filter(tier)])
     if JUNIT.exists():
         JUNIT.rename(RESULTS / f"{tier}.xml")
     return status
@@ -80,7 +89,7 @@ def run_cargo_test(tier: str) -> int:
     status = 0
     with (RESULTS / f"{tier}.txt").open("wb") as results:
         for arguments in cargo_test_arguments(tier):
-            command = [*CARGO, "test", "--workspace", "--no-fail-fast", *arguments, "--skip=::slow::"]
+            command = [*CARGO, "test", *BUILD, "--no-fail-fast", *arguments, "--skip=::slow::"]
             with subprocess.Popen(command, stdout=subprocess.PIPE) as process:
                 for line in process.stdout or ():
                     results.write(line)
@@ -91,7 +100,7 @@ def run_cargo_test(tier: str) -> int:
 
 def report(tier: str) -> int:
     test = "harness::evidence::" + ("report_the_first_tier" if tier == "first" else "report")
-    command = [*CARGO, "test", "-q", "--workspace", "--test", "cluster-tests", "--", "--ignored", "--nocapture", "--exact", test]
+    command = [*CARGO, "test", "-q", *BUILD, "--test", "cluster-tests", "--", "--ignored", "--nocapture", "--exact", test]
     return subprocess.call(command, env={**os.environ, "TROUPEMQ_RESULTS": str(RESULTS.resolve())})
 
 
@@ -109,6 +118,6 @@ def main(tier: str) -> int:
 
 
 if __name__ == "__main__":
-    if sys.argv[1:] not in (["first"], ["rest"], ["all"]):
+    if sys.argv[1:2] not in (["first"], ["rest"], ["all"]):
         sys.exit(__doc__)
     sys.exit(main(sys.argv[1]))

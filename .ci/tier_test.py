@@ -52,7 +52,7 @@ class TierTest(unittest.TestCase):
         return subprocess.run(command, cwd=self.folder, env=environment, capture_output=True, text=True, check=False)
 
     def filters(self) -> list[str]:
-        return re.findall(r"^nextest run --workspace -E (.*)", (self.folder / "calls").read_text(), re.MULTILINE)
+        return re.findall(r"^nextest run --workspace .*-E (.*)", (self.folder / "calls").read_text(), re.MULTILINE)
 
     def test_ci_runs_the_first_tier_and_then_its_complement_and_reports_both(self) -> None:
         for arguments in ([], ["--no-lints"]):
@@ -63,13 +63,36 @@ class TierTest(unittest.TestCase):
             self.assertEqual(re.findall("report of (.*)", result.stdout), ["first.xml", "first.xml rest.xml"])
             self.assertRegex(result.stdout, r"src/core +4 s in +2 tests")
 
+    def builds(self) -> set[str]:
+        """The options that select packages and features, for each different call of Cargo."""
+        calls = re.findall(r"^.*--workspace.*", (self.folder / "calls").read_text(), re.MULTILINE)
+        return {" ".join(re.findall(r"--workspace|--[a-z-]*features|--exclude \S+", call)) for call in calls}
+
+    def test_both_tiers_share_one_build_with_every_feature(self) -> None:
+        for command in ([".ci/run"], ["make", "test-all"]):
+            for failing in ("^$", "^nextest"):
+                self.assertEqual(self.call(*command, failing=failing).returncode, 0)
+                self.assertEqual(self.builds(), {"--workspace"})
+
+    def test_the_first_tier_alone_has_a_smaller_build_that_holds_the_first_test_of_each_guarantee(self) -> None:
+        for failing in ("^$", "^nextest"):
+            self.assertEqual(self.call("make", "test", failing=failing).returncode, 0)
+            [build] = self.builds()
+            self.assertIn("--no-default-features", build)
+        left_out = tuple(f"src/{crate}/" for crate in re.findall(r"--exclude troupemq-(\S+)", build))
+        self.assertIn("src/connectors/", left_out)
+        self.assertEqual([test for test in tier.first_tests_of_guarantees() if test.startswith(left_out)], [])
+        packages = subprocess.check_output(["cargo", "tree", "--locked", "--prefix=none", *build.split()], cwd=ROOT, text=True)
+        self.assertIn("\nopenraft ", packages)
+        self.assertEqual(re.findall(r"^(?:openssl-sys|rdkafka|mongodb|tokio-postgres|tonic) ", packages, re.MULTILINE), [])
+
     def test_ci_fails_with_the_build_either_tier_either_report_or_the_lints(self) -> None:
         for failing in ("^build", "-E not .package", "-E not .not", "::report_the_first_tier$", "::report$"):
             self.assertNotEqual(self.call(".ci/run", failing=failing).returncode, 0, failing)
         self.assertNotEqual(self.call(".ci/run", lint_status="1").returncode, 0)
 
     def test_the_first_tier_ends_with_what_it_left_out(self) -> None:
-        self.assertRegex(self.call("make", "test").stdout, r"Left out: .*\n.*make test-all.*\n$")
+        self.assertRegex(self.call("make", "test").stdout, r"Left out: .*\n.*\n.*make test-all.*\n$")
 
     def test_all_tests_run_together_and_earlier_results_do_not_count(self) -> None:
         self.call("make", "test")
@@ -117,9 +140,14 @@ class CompilerTest(unittest.TestCase):
             compiler = Path(folder, "cc")
             compiler.write_text('#!/bin/sh\necho "$*"\n')
             compiler.chmod(0o755)
-            for name, package, options in (("cc", "aws-lc-sys", "-O2 -g0"), ("gcc", "rdkafka-sys", "-O2 -O0 -g0")):
+            for name, package, file, added in (
+                ("cc", "aws-lc-sys", "aws-lc/crypto/fipsmodule/bcm.c", "-g0"),
+                ("cc", "aws-lc-sys", "aws-lc/crypto/x509/x509.c", "-O0 -g0"),
+                ("cc", "tikv-jemalloc-sys", "src/arena.c", "-g0"),
+                ("gcc", "rdkafka-sys", "rdkafka.c", "-O0 -g0"),
+            ):
                 environment = {"PATH": f"/absent:{ROOT}/.ci/path:{folder}", "CARGO_PKG_NAME": package}
-                self.assertEqual(subprocess.check_output([name, "-O2"], env=environment, text=True).strip(), options)
+                self.assertEqual(subprocess.check_output([name, "-O2", file], env=environment, text=True), f"-O2 {file} {added}\n")
 
 
 if __name__ == "__main__":

@@ -11,6 +11,14 @@
     clippy::cast_sign_loss,
     reason = "tests"
 )]
+#![cfg_attr(
+    not(feature = "kafka"),
+    allow(
+        dead_code,
+        unused_imports,
+        reason = "some helpers serve only the tests with Kafka"
+    )
+)]
 
 mod access;
 mod admin;

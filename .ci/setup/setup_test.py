@@ -139,8 +139,16 @@ class SetupTest(unittest.TestCase):
         self.assertEqual(self.missing("run", "FEATURES=kafka"), ["c++", "perl"])
         self.assertLessEqual({"c++", "perl", "python3", "python3-venv", "git", "chromium"}, set(self.missing("test-all")))
 
-    def test_the_first_tier_needs_only_compilers_and_python(self) -> None:
-        self.assertEqual(self.missing("test"), ["c++", "perl", "python3"])
+    def test_the_first_tier_needs_only_a_c_compiler_and_python(self) -> None:
+        self.assertEqual(self.missing("test"), ["python3"])
+        self.assertEqual(self.missing("test", "FEATURES=all"), ["c++", "perl", "python3"])
+        self.assertIn("only `all`", self.make("test", "FEATURES=kafka").stderr)
+
+    def test_only_archives_and_benchmarks_wait_for_fat_lto(self) -> None:
+        for target, is_fat in (("build", False), ("image", False), ("dist", True), ("bench-cluster", True)):
+            commands = self.make("--dry-run", target).stdout
+            self.assertEqual("cargo build --profile fat-lto" in commands, is_fat, target)
+            self.assertEqual("release" in commands, not is_fat, target)
 
     def test_root_installs_missing_packages_with_one_command(self):
         self.fake("id", "echo 0")

@@ -14,9 +14,10 @@ concurrency:
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 jobs:
-  lints-and-unit-tests:
+  # `make test` alone has a build without the optional features, which `.ci/run` does not make.
+  lints-and-first-tier:
     runs-on: ubuntu-26.04
-    timeout-minutes: 60
+    timeout-minutes: 90
     container:
       image: rust:1.100-bookworm
       options: --init
@@ -29,7 +30,7 @@ jobs:
       - uses: ./.github/actions/test-tools
       - uses: ./.github/actions/cache
       - run: make lint
-      - run: cargo nextest run --workspace --lib
+      - run: make test
 
   # `make run` has its own profile, features and allocator.
   quick-start:

@@ -53,7 +53,7 @@ jobs:
       - name: Test the binary as one node and as a cluster
         env:
           CARGO_PROFILE_DEV_DEBUG: "0"
-        run: TROUPEMQ_BIN="$PWD/target/release/troupemq" cargo test --workspace --test cluster-tests "deploy::install::"
+        run: TROUPEMQ_BIN="$PWD/target/fat-lto/troupemq" cargo test --workspace --test cluster-tests "deploy::install::"
       - uses: actions/upload-artifact@v7
         with:
           name: archive-${{ matrix.arch }}
@@ -77,7 +77,8 @@ jobs:
         env:
           ARCH: ${{ matrix.arch }}
         run: |
-          docker build --label "org.opencontainers.image.source=$GITHUB_SERVER_URL/$GITHUB_REPOSITORY" --tag "troupemq:$ARCH" .
+          docker build --build-arg BUILD=fat-lto --tag "troupemq:$ARCH" \
+            --label "org.opencontainers.image.source=$GITHUB_SERVER_URL/$GITHUB_REPOSITORY" .
           test "$(docker run --rm "troupemq:$ARCH" version)" = "troupemq ${GITHUB_REF_NAME#v}"
           docker save --output "image-$ARCH.tar" "troupemq:$ARCH"
       - uses: actions/upload-artifact@v7

@@ -19,8 +19,6 @@ use std::time::{Duration, Instant};
 
 use super::random::from_environment;
 use super::verifier::{Fault, Rule};
-use crate::harness::config::{Config, NO_MEMBER_WAIT};
-use crate::harness::kit::queue_of;
 use stage::Stage;
 
 /// The violations that are printed for each rule.
@@ -116,9 +114,4 @@ async fn run(test: &str, seed: u64, steps: usize) -> Option<Vec<Fault>> {
         }
     }
     Some(faults)
-}
-
-/// `accounts` ends a shared subscription, and cannot wait for a grace period.
-pub fn shape(config: &mut Config) {
-    config.mqtt = queue_of(1_000_000) + NO_MEMBER_WAIT;
 }

@@ -7,9 +7,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 use troupemq_mqtt::QoS;
 
-use super::campaign::shape;
 use super::islands::Islands;
 use super::kit::{everybody_hears_everybody, messages_within, resume};
+use super::shape;
 use crate::harness::client::{Client, Options, Session, publish};
 use crate::harness::node::Node;
 use crate::harness::trio::Trio;

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use troupemq_mqtt::QoS;
 
-use super::campaign::shape;
 use super::islands::Islands;
 use super::net::Quality;
+use super::shape;
 use crate::harness::client::{Client, Options, publish};
 
 /// The cut lasts long enough for the link to be replaced by a relayed one, which discards the bytes

@@ -8,11 +8,11 @@ use tokio::task::block_in_place;
 use tokio::time::{Instant, sleep};
 use troupemq_mqtt::{QoS, ReasonCode};
 
-use super::campaign::shape;
 use super::degradation::Degradation;
 use super::islands::Islands;
 use super::kit::{Leaders, everybody_hears_everybody, others, place_leaders, resume, texts_within};
 use super::probes::acknowledged_but;
+use super::shape;
 use crate::harness::client::{Client, ConnectError, Options, publish};
 use crate::harness::node::Node;
 use crate::harness::ports;

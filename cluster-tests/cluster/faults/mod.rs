@@ -7,6 +7,7 @@
 //! those are not permitted.
 
 mod alone;
+#[cfg(feature = "kafka")]
 mod campaign;
 mod cases;
 mod clients;
@@ -26,3 +27,11 @@ mod resets;
 mod schedule;
 mod stalled_leadership;
 mod verifier;
+
+use crate::harness::config::{Config, NO_MEMBER_WAIT};
+use crate::harness::kit::queue_of;
+
+/// `campaign::accounts` ends a shared subscription, and cannot wait for a grace period.
+fn shape(config: &mut Config) {
+    config.mqtt = queue_of(1_000_000) + NO_MEMBER_WAIT;
+}

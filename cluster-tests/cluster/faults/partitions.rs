@@ -5,11 +5,11 @@ use std::time::{Duration, Instant};
 use tokio::time::sleep;
 use troupemq_mqtt::{QoS, ReasonCode};
 
-use super::campaign::shape;
 use super::islands::Islands;
 use super::kit::{connect_within, everybody_hears_everybody, resume, texts_within};
 use super::net::Quality;
 use super::random::{Random, from_environment};
+use super::shape;
 use crate::harness::client::{Client, ConnectError, Options, Session};
 use crate::harness::trio::{Trio, cluster_id};
 use crate::harness::{SOON, ports, wait};

@@ -7,11 +7,11 @@ use tokio::task::block_in_place;
 use tokio::time::{Instant, sleep};
 use troupemq_mqtt::{QoS, ReasonCode};
 
-use super::campaign::shape;
 use super::degradation::Degradation;
 use super::islands::Islands;
 use super::kit::{key_in_shard, others, place_leaders, resume, texts_within};
 use super::probes::acknowledged_but;
+use super::shape;
 use crate::harness::QUIET;
 use crate::harness::client::{Client, Options, publish};
 use crate::harness::config::{Config, several_shards};

@@ -1,14 +1,23 @@
 //! The Kafka bridge, against librdkafka's mock cluster, Tansu, and the cluster that
 //! `TROUPEMQ_TEST_KAFKA` names. confluent-kafka reads the results.
 
+#[cfg(feature = "kafka")]
 mod failover;
+#[cfg(feature = "kafka")]
 mod failures;
+#[cfg(feature = "kafka")]
 mod file;
+#[cfg(feature = "kafka")]
 mod front;
+#[cfg(feature = "kafka")]
 mod inbound;
+#[cfg(feature = "kafka")]
 mod offsets;
+#[cfg(feature = "kafka")]
 mod outbound;
+#[cfg(feature = "kafka")]
 mod security;
+#[cfg(feature = "kafka")]
 pub mod servers;
 pub mod support;
 

@@ -19,7 +19,7 @@ use crate::harness::script::{python, run};
 use crate::harness::{ports, repository};
 
 /// Adds a listener with the grammar and a gRPC port. `settings` go into `<kubemq>`, and `grpc` into
-/// `<grpc>`.
+/// `<grpc>`. The first tier's program has no gRPC, so its nodes get only the listener.
 pub fn enable(config: &mut Config, settings: &str, grpc: &str) {
     let mqtt_port = ports::reserve();
     let grpc_port = ports::reserve();
@@ -31,8 +31,12 @@ pub fn enable(config: &mut Config, settings: &str, grpc: &str) {
          <topic-grammar>kubemq</topic-grammar>\
          <connect-overload-protection><enabled>false</enabled></connect-overload-protection></tcp-listener>"
     );
-    config.more +=
-        &format!("<kubemq>{settings}<grpc><port>{grpc_port}</port>{grpc}</grpc></kubemq>");
+    let grpc = if cfg!(feature = "grpc") {
+        format!("<grpc><port>{grpc_port}</port>{grpc}</grpc>")
+    } else {
+        String::new()
+    };
+    config.more += &format!("<kubemq>{settings}{grpc}</kubemq>");
 }
 
 /// A single node with [`enable`].

@@ -7,13 +7,13 @@ use tokio::task::block_in_place;
 use tokio::time::{Instant, sleep, sleep_until};
 use troupemq_mqtt::{QoS, ReasonCode};
 
-use crate::cluster::faults::campaign::shape;
 use crate::cluster::faults::degradation::Degradation;
 use crate::cluster::faults::islands::Islands;
 use crate::cluster::faults::kit::{
     everybody_hears_everybody, key_in_shard, others, place_leaders, texts_within,
 };
 use crate::cluster::faults::probes::{Probes, leave_subscribed, load};
+use crate::cluster::faults::shape;
 use crate::harness::QUIET;
 use crate::harness::client::{Client, Options};
 use crate::harness::permit::Weight;

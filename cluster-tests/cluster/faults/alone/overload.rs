@@ -7,10 +7,10 @@ use tokio::task::block_in_place;
 use tokio::time::Instant;
 use troupemq_mqtt::QoS;
 
-use crate::cluster::faults::campaign::shape;
 use crate::cluster::faults::disks::Disks;
 use crate::cluster::faults::net::NODES;
 use crate::cluster::faults::probes::{Probes, load};
+use crate::cluster::faults::shape;
 use crate::harness::client::{Client, Gone, Options};
 use crate::harness::permit::Weight;
 use crate::harness::trio::Trio;
