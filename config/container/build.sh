@@ -3,7 +3,7 @@
 #
 # usage: config/container/build.sh CACHE ROOTFS
 #
-#   BUILD      `release` (default) is optimised and has every feature; `quick` is the build of `make run`
+#   BUILD      `release` (default) is optimised and has every feature; `fat-lto` is the same with fat LTO; `quick` is the build of `make run`
 #   FEATURES   the Cargo features of a quick build, as for `make run`
 #   CONFIG     the file of this folder that a quick build must be able to run, without `.xml`; `trial` becomes config.xml
 set -euo pipefail
@@ -24,16 +24,16 @@ rsync --recursive --checksum --copy-links --perms --delete --exclude /target "$s
 cd "$cache"
 
 case $build in
-  release)
-    cargo build --release --locked --bin troupemq
-    program=target/release/troupemq
+  release | fat-lto)
+    cargo build --profile "$build" --locked --bin troupemq
+    program=target/$build/troupemq
     ;;
   quick)
     make --no-print-directory build-fast "FEATURES=$features"
     program=target/fast/troupemq
     ;;
   *)
-    echo "build.sh: there is no build '$build'; set BUILD to release or quick" >&2
+    echo "build.sh: there is no build '$build'; set BUILD to release, fat-lto or quick" >&2
     exit 2
     ;;
 esac
