@@ -1,5 +1,6 @@
 //! The commands `bench`, `lab`, `local`, `init` and `config`.
 
+mod admin_socket;
 mod cluster_local;
 mod command_line;
 mod init;

@@ -2,6 +2,7 @@
 //! `stop` ends them.
 
 mod admin;
+mod admin_socket;
 mod authentication;
 pub(crate) mod disk;
 mod health;
@@ -23,9 +24,9 @@ use std::time::Duration;
 
 use actix_rt::Arbiter;
 
+use self::admin_socket::OpenSocket;
 use self::start::Startup;
 use crate::actor::ServerContext;
-use crate::admin::AdminHandle;
 use crate::cluster::{Cluster, ClusterError};
 use crate::config::Config;
 use crate::listener::open_files::TooFewFiles;
@@ -95,7 +96,7 @@ pub struct Broker {
     health: Arc<health::NodeHealth>,
     shutdown: settings::Shutdown,
     /// `None` if the socket could not be opened.
-    admin: Option<AdminHandle>,
+    admin_socket: Option<OpenSocket>,
     /// Whether the node has left its cluster permanently.
     left: tokio::sync::watch::Receiver<bool>,
     /// Reloads the credentials when they change.

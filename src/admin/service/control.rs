@@ -1,21 +1,25 @@
 //! The parts of a node that only the composition root can reach, and the commands that use them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
+use std::pin::pin;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use futures_util::{Stream, StreamExt, stream};
 use serde::{Deserialize, Serialize};
 use troupemq_telemetry::logging;
 
-use super::Admin;
 use super::peers::{Request, TIMEOUT};
+use super::{Admin, Progress};
 use crate::rest::ApiError;
 use crate::rest::model::{
-    CommandResponse, Flushes, LogLevel, MemberReport, NodeItem, Page, StatusReport,
+    CommandEvent, CommandResponse, Flushes, LogLevel, MemberReport, NodeItem, Page, StatusReport,
 };
 
 /// A drain of many clients takes minutes. The command continues after this time.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(3600);
+/// A response has this many of the last progress lines.
+const PROGRESS_LINES_MAX: usize = 20;
 const LEVEL_CHARS_MAX: usize = 1024;
 
 /// The commands of `troupemq cluster`.
@@ -40,17 +44,20 @@ pub trait NodeControl: Send + Sync + 'static {
     /// Must not block. The report is not [completed](StatusReport::completed).
     fn status(&self) -> StatusReport;
 
-    /// Resolves when the command has finished. An error says what to do.
-    fn run(&self, command: ClusterCommand) -> BoxFuture<'static, Result<CommandResponse, String>>;
+    /// Resolves when the command has finished, with a message for the operator or an error that
+    /// says what to do. Commands may be repeated and may overlap.
+    fn run(
+        &self,
+        command: ClusterCommand,
+        progress: Progress,
+    ) -> BoxFuture<'static, Result<String, String>>;
 
     /// The names and contents of this node's files in a diagnostic archive, without secrets. It
     /// may block.
     fn diagnostics(&self) -> Vec<(String, String)>;
 
     /// Whether the configuration turns off the broker's own topics with this first level.
-    fn is_topic_off(&self, _level: &str) -> bool {
-        false
-    }
+    fn is_topic_off(&self, level: &str) -> bool;
 }
 
 impl Admin {
@@ -125,6 +132,52 @@ impl Admin {
             });
         }
         response
+    }
+
+    /// Starts a command on this node. It continues if the stream is dropped.
+    pub(crate) fn start_command(
+        &self,
+        command: ClusterCommand,
+    ) -> impl Stream<Item = CommandEvent> + use<> {
+        let (progress, mut lines) = Progress::new();
+        let task = self.runtime.spawn(self.control.run(command, progress));
+        let result = async {
+            match task.await {
+                Ok(Ok(message)) => CommandEvent::Done(message),
+                Ok(Err(error)) => CommandEvent::Failed(error),
+                Err(error) => CommandEvent::Failed(format!(
+                    "the command was aborted ({error}); see the node's log"
+                )),
+            }
+        };
+        stream::poll_fn(move |context| lines.poll_recv(context))
+            .map(CommandEvent::Progress)
+            .chain(stream::once(result))
+    }
+
+    pub(super) async fn local_command(
+        &self,
+        command: ClusterCommand,
+    ) -> Result<CommandResponse, ApiError> {
+        let mut events = pin!(self.start_command(command));
+        let mut progress = VecDeque::new();
+        let mut message = String::new();
+        while let Some(event) = events.next().await {
+            match event {
+                CommandEvent::Progress(line) => {
+                    progress.push_back(line);
+                    if progress.len() > PROGRESS_LINES_MAX {
+                        progress.pop_front();
+                    }
+                }
+                CommandEvent::Done(text) => message = text,
+                CommandEvent::Failed(error) => return Err(ApiError::conflict(error)),
+            }
+        }
+        Ok(CommandResponse {
+            message,
+            progress: progress.into(),
+        })
     }
 
     pub async fn log_levels(&self) -> Page<LogLevel> {

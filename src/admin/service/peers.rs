@@ -138,9 +138,7 @@ impl Admin {
         }
         match request {
             Request::Status => json(&Ok(self.status().for_peer())),
-            Request::Command(command) => {
-                json(&self.control.run(command).await.map_err(ApiError::conflict))
-            }
+            Request::Command(command) => json(&self.local_command(command).await),
             Request::LogLevel(level) => json(&self.local_log_level(level.as_deref())),
             Request::Connection(connection) => json(&Ok(self.local_connection(connection).await)),
             Request::PeekQueue {

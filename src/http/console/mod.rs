@@ -59,22 +59,12 @@ pub struct Sources {
     /// The settings in effect, without secrets.
     pub settings: watch::Receiver<BTreeMap<String, String>>,
     /// Has the ports that the listeners are bound to.
-    pub health: Option<Arc<dyn HealthSource>>,
+    pub health: Arc<dyn HealthSource>,
 }
 
 /// Starts the recorder and returns the routes. Without a listener, the node records nothing until
 /// it hears from a node that has one.
-pub fn start(context: &ServiceContext, is_listening: bool) -> Module {
-    let sources = Sources {
-        expiring: watch::channel(Vec::new()).1,
-        settings: watch::channel(BTreeMap::new()).1,
-        health: None,
-    };
-    start_with(context, is_listening, sources)
-}
-
-/// Like [`start`], and also shows the data of `sources`.
-pub fn start_with(context: &ServiceContext, is_listening: bool, sources: Sources) -> Module {
+pub fn start(context: &ServiceContext, is_listening: bool, sources: Sources) -> Module {
     let recorder = Data::from(Recorder::start(context, is_listening, sources));
     let streams = Data::new(subscribe::Streams::default());
     Module::new(Document::openapi(), move |routes: &mut ServiceConfig| {

@@ -5,6 +5,6 @@ mod local;
 mod server;
 mod tls;
 
-pub use local::LocalApi;
+pub use local::{LocalApi, LocalServer};
 pub use server::{ApiServer, Endpoint, Listener, Monitoring};
 pub use troupemq_admin::rest::*;

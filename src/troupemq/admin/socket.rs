@@ -75,3 +75,33 @@ pub fn connect(directory: &Path) -> io::Result<UnixStream> {
 pub fn remove(directory: &Path) {
     let _ = fs::remove_file(directory.join(FILE_NAME));
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_socket_is_its_users_alone_and_replaces_only_a_stale_one() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join(FILE_NAME);
+        drop(UnixListener::bind(&path).unwrap());
+        let _open = bind(directory.path()).unwrap();
+        assert_eq!(
+            fs::metadata(&path).unwrap().permissions().mode() & 0o777,
+            0o600
+        );
+        assert_eq!(
+            bind(directory.path()).unwrap_err().kind(),
+            io::ErrorKind::AddrInUse
+        );
+    }
+
+    #[test]
+    fn a_directory_with_a_long_path_works() {
+        let directory = tempfile::tempdir().unwrap();
+        let deep = directory.path().join("d".repeat(100)).join("e".repeat(100));
+        fs::create_dir_all(&deep).unwrap();
+        let _open = bind(&deep).unwrap();
+        connect(&deep).unwrap();
+    }
+}

@@ -1,11 +1,9 @@
-//! The node's implementation of the admin commands.
+//! The node's status, and its implementation of the cluster commands.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use futures_util::FutureExt;
-use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -13,12 +11,9 @@ use crate::actor::ServerContext;
 use crate::actor::control::drain::{self, Selection};
 use crate::actor::control::flush_times;
 use crate::actor::mailbox::clock::wall_ms;
-use crate::admin::report::{GroupReport, MemberReport, StatusReport, Waiting};
-use crate::admin::{Command, Handler, Outcome, Progress, listing};
 use crate::cluster::{Cluster, Loss, MemberStatus, RemoveError, node_id};
-use troupemq_http::admin::{Admin, BanTarget};
-use troupemq_http::rest::LocalApi;
-use troupemq_http::rest::model::{MemoryReport, Timestamp};
+use troupemq_http::admin::{ClusterCommand, Progress};
+use troupemq_http::rest::model::{GroupReport, MemberReport, MemoryReport, StatusReport, Waiting};
 
 use super::POLL;
 use super::health::NodeHealth;
@@ -26,8 +21,8 @@ use super::health::NodeHealth;
 /// Time allowed for disconnecting clients when the node leaves the cluster.
 const DRAIN: Duration = Duration::from_secs(5);
 
-/// This bounds the size of a response.
-const BANS_LISTED_MAX: usize = 1_000;
+/// A message for the operator, or an error that says what to do.
+type Outcome = Result<String, String>;
 
 pub(super) struct NodeAdmin {
     node: Arc<ServerContext>,
@@ -36,9 +31,8 @@ pub(super) struct NodeAdmin {
     /// Allows one `leave` at a time.
     leaving: tokio::sync::Mutex<()>,
     left: watch::Sender<bool>,
-    /// Knows the bans and the queues.
-    service: OnceLock<Weak<Admin>>,
-    api: OnceLock<LocalApi>,
+    /// Whether the node listens for peers.
+    is_clustered: bool,
 }
 
 impl NodeAdmin {
@@ -48,6 +42,7 @@ impl NodeAdmin {
         cluster: Cluster,
         health: Arc<NodeHealth>,
         left: watch::Sender<bool>,
+        is_clustered: bool,
     ) -> Self {
         Self {
             node,
@@ -55,27 +50,24 @@ impl NodeAdmin {
             health,
             leaving: tokio::sync::Mutex::default(),
             left,
-            service: OnceLock::new(),
-            api: OnceLock::new(),
+            is_clustered,
         }
     }
 
-    pub(super) fn connect_service(&self, service: &Arc<Admin>) {
-        let _ = self.service.set(Arc::downgrade(service));
-    }
-
-    pub(super) fn connect_api(&self, api: LocalApi) {
-        let _ = self.api.set(api);
-    }
-
-    /// Whether clustering is off, so that the node listens for no peers.
-    fn is_standalone(&self) -> bool {
-        self.service()
-            .is_some_and(|service| !service.settings().is_clustered)
-    }
-
-    fn service(&self) -> Option<Arc<Admin>> {
-        self.service.get()?.upgrade()
+    pub(super) async fn run(&self, command: ClusterCommand, progress: Progress) -> Outcome {
+        match command {
+            ClusterCommand::Drain => self.drain(progress).await,
+            ClusterCommand::Undrain => Ok(self.undrain()),
+            ClusterCommand::Rebalance => Ok(self.rebalance()),
+            ClusterCommand::Leave => self.leave(progress).await,
+            ClusterCommand::Forget { member } => self.forget(&member, progress).await,
+            ClusterCommand::TransferLeadership { to, group } => {
+                self.cluster
+                    .transfer_leadership(to.as_deref(), group.as_deref(), progress.changes())
+                    .await
+            }
+            ClusterCommand::AcceptLoss => self.accept_loss(),
+        }
     }
 
     /// Disconnects clients as for a restart. Any that remain after `DRAIN` are closed at shutdown.
@@ -100,10 +92,8 @@ impl NodeAdmin {
             tokio::time::sleep(POLL).await;
         }
     }
-}
 
-impl Handler for NodeAdmin {
-    fn status(&self) -> StatusReport {
+    pub(super) fn status(&self) -> StatusReport {
         let status = self.cluster.status();
         let members = self.cluster.members();
         let name = |id: u64| {
@@ -155,131 +145,77 @@ impl Handler for NodeAdmin {
                 .collect(),
             ..StatusReport::default()
         }
-        .completed(&self.node)
     }
 
-    fn api(&self) -> Option<&LocalApi> {
-        self.api.get()
-    }
-
-    fn drain(&self, progress: Progress) -> BoxFuture<'_, Outcome> {
-        self.drained(progress).boxed()
-    }
-
-    fn undrain(&self) -> Outcome {
+    fn undrain(&self) -> String {
         self.cluster.set_draining(false);
         self.health.end_drain();
-        Ok("the node accepts clients again; run `troupemq cluster rebalance` to move clients from busier nodes".to_owned())
+        "the node accepts clients again; run `troupemq cluster rebalance` to move clients from busier nodes".to_owned()
     }
 
-    fn rebalance(&self) -> Outcome {
+    /// Notifies all nodes, and does not wait for them.
+    fn rebalance(&self) -> String {
         let before = self.clients_by_name();
         self.cluster.rebalance();
-        Ok(format!(
+        format!(
             "nodes with more than their share of clients are disconnecting the excess; clients now: {before}"
+        )
+    }
+
+    /// Resolves when the node is no longer a member. The process exits soon after.
+    async fn leave(&self, progress: Progress) -> Outcome {
+        let report = progress.changes();
+        let Ok(_alone) = self.leaving.try_lock() else {
+            return Err("this node is already leaving".to_owned());
+        };
+        // Check before changing anything.
+        self.cluster
+            .check_leave()
+            .await
+            .map_err(|error| error.to_string())?;
+        report("closing listeners and clients".to_owned());
+        self.close_clients().await;
+        self.cluster
+            .leave(&report)
+            .await
+            .map_err(|error| error.to_string())?;
+        self.left.send_replace(true);
+        let name = self.cluster.status().node_name;
+        let left = self.cluster.members_left();
+        Ok(format!(
+            "{name} left the cluster and is stopping; {left}. Its data directory is no longer usable: to rejoin, start the node \
+                 with an empty one."
         ))
     }
 
-    fn leave(&self, progress: Progress) -> BoxFuture<'_, Outcome> {
-        async move {
-            let report = progress.changes();
-            let Ok(_alone) = self.leaving.try_lock() else {
-                return Err("this node is already leaving".to_owned());
-            };
-            // Check before changing anything.
-            self.cluster
-                .check_leave()
-                .await
-                .map_err(|error| error.to_string())?;
-            report("closing listeners and clients".to_owned());
-            self.close_clients().await;
-            self.cluster
-                .leave(&report)
-                .await
-                .map_err(|error| error.to_string())?;
-            self.left.send_replace(true);
-            let name = self.cluster.status().node_name;
-            let left = self.cluster.members_left();
-            Ok(format!(
-                "{name} left the cluster and is stopping; {left}. Its data directory is no longer usable: to rejoin, start the node \
-                 with an empty one."
-            ))
-        }
-        .boxed()
-    }
-
-    fn forget(&self, node: String, progress: Progress) -> BoxFuture<'_, Outcome> {
-        async move {
-            match self
-                .cluster
-                .remove_member(node_id(&node), progress.changes())
-                .await
-            {
-                Ok(()) => Ok(format!(
-                    "{node} is no longer a member; {}",
-                    self.cluster.members_left()
-                )),
-                // An error, so that a script notices a wrong name. The member list helps after a
-                // repeated command.
-                Err(RemoveError::NotAMember) => {
-                    let mut known: Vec<String> = self
-                        .cluster
-                        .members()
-                        .into_iter()
-                        .map(|member| member.name)
-                        .collect();
-                    known.sort_unstable();
-                    Err(format!(
-                        "{} is not a member; the members are: {}",
-                        node.escape_debug(),
-                        known.join(", ")
-                    ))
-                }
-                Err(error) => Err(format!("cannot remove {node}: {error}")),
+    async fn forget(&self, node: &str, progress: Progress) -> Outcome {
+        match self
+            .cluster
+            .remove_member(node_id(node), progress.changes())
+            .await
+        {
+            Ok(()) => Ok(format!(
+                "{node} is no longer a member; {}",
+                self.cluster.members_left()
+            )),
+            // An error, so that a script notices a wrong name. The member list helps after a
+            // repeated command.
+            Err(RemoveError::NotAMember) => {
+                let mut known: Vec<String> = self
+                    .cluster
+                    .members()
+                    .into_iter()
+                    .map(|member| member.name)
+                    .collect();
+                known.sort_unstable();
+                Err(format!(
+                    "{} is not a member; the members are: {}",
+                    node.escape_debug(),
+                    known.join(", ")
+                ))
             }
+            Err(error) => Err(format!("cannot remove {node}: {error}")),
         }
-        .boxed()
-    }
-
-    fn transfer_leadership(
-        &self,
-        to: Option<String>,
-        group: Option<String>,
-        progress: Progress,
-    ) -> BoxFuture<'_, Outcome> {
-        async move {
-            let report = progress.changes();
-            self.cluster
-                .transfer_leadership(to.as_deref(), group.as_deref(), report)
-                .await
-        }
-        .boxed()
-    }
-
-    fn ask_cluster<'a>(&'a self, command: &'a Command) -> BoxFuture<'a, Option<Outcome>> {
-        async move {
-            let service = self.service()?;
-            let text = match command {
-                Command::Bans => service.bans(None, BANS_LISTED_MAX).await.map(|bans| {
-                    let more = if bans.next.is_some() {
-                        "\nand more; --url lists all"
-                    } else {
-                        ""
-                    };
-                    listing::bans(&bans.items, Timestamp::now()) + more
-                }),
-                Command::Pardon { client_id, address } => {
-                    return Some(pardon(&service, client_id.clone(), address.as_deref()).await);
-                }
-                Command::Queues { top } => service
-                    .fullest_known_queues((*top).clamp(1, listing::QUEUES_MAX))
-                    .await
-                    .map(|page| listing::queues(&service.with_grace_ends(page).items)),
-                _ => return None,
-            };
-            Some(text.map_err(|error| error.to_string()))
-        }
-        .boxed()
     }
 
     fn accept_loss(&self) -> Outcome {
@@ -294,23 +230,6 @@ impl Handler for NodeAdmin {
         }
         describe_loss(&loss, || self.cluster.reachability())
     }
-}
-
-/// It is enough that one of the two is banned.
-async fn pardon(service: &Admin, client_id: Option<String>, address: Option<&str>) -> Outcome {
-    let targets = [
-        client_id.map(|id| BanTarget::new(Some(id), None)),
-        address.map(|address| BanTarget::new(None, Some(address))),
-    ];
-    let mut outcome = Err(listing::NO_SUCH_BAN.to_owned());
-    for target in targets.into_iter().flatten() {
-        match service.unban(target?).await {
-            Ok(()) => outcome = Ok(listing::BAN_REMOVED.to_owned()),
-            Err(error) if error.is_not_found() => {}
-            Err(error) => return Err(error.to_string()),
-        }
-    }
-    outcome
 }
 
 /// Describes the result of `accept-loss`, with next steps if the cluster still cannot continue.
@@ -391,7 +310,8 @@ fn check_drain(hears_majority: bool, members: &[MemberStatus], own: u64) -> Resu
 }
 
 impl NodeAdmin {
-    async fn drained(&self, progress: Progress) -> Outcome {
+    /// Resolves when the node has no clients, and leads no group that another node could lead.
+    async fn drain(&self, progress: Progress) -> Outcome {
         if !self.cluster.is_draining() {
             check_drain(
                 self.cluster.reaches_majority(),
@@ -455,10 +375,10 @@ impl NodeAdmin {
     fn member(&self, member: &MemberStatus) -> MemberReport {
         MemberReport {
             name: member.name.clone(),
-            address: if self.is_standalone() {
-                String::new()
-            } else {
+            address: if self.is_clustered {
                 member.address.clone()
+            } else {
+                String::new()
             },
             incarnation: member.incarnation,
             alive: member.alive,

@@ -2,7 +2,7 @@
 
 use std::cell::RefCell;
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -10,6 +10,7 @@ use actix_rt::{Arbiter, ArbiterHandle};
 use tokio::sync::oneshot;
 
 use super::admin::NodeAdmin;
+use super::admin_socket::OpenSocket;
 use super::authentication::{self, Authentication};
 use super::disk::DiskMonitor;
 use super::health::NodeHealth;
@@ -31,7 +32,6 @@ use crate::actor::supervisor::{AddonRenderer, Supervisor};
 use crate::actor::worker::hub::{Hub, Local};
 use crate::addon::sections::{ClusterEventsSettings, PresenceSettings, SparkplugSettings};
 use crate::addon::{AddonSettings, cluster_events};
-use crate::admin::AdminHandle;
 use crate::cluster::blocking::raft_runtime;
 use crate::cluster::clock::start_tick;
 use crate::cluster::{Cluster, Hooks, ask_peers_for_shards};
@@ -127,7 +127,7 @@ impl<'a> Startup<'a> {
             listeners: Vec::new(),
             http: Vec::new(),
             api: None,
-            admin: None,
+            admin_socket: None,
             services,
             orphans: None,
         };
@@ -137,6 +137,7 @@ impl<'a> Startup<'a> {
             broker.cluster.clone(),
             Arc::clone(&health),
             left_sender,
+            self.settings.cluster.enabled,
         );
         let parts = Parts {
             admin: Arc::new(admin),
@@ -146,10 +147,13 @@ impl<'a> Startup<'a> {
             console: self.console,
         };
         authentication.remotes.start(&broker.services)?;
-        broker.api = services::start(&broker.services, &parts).await?;
+        let (api, local_api) = services::start(&broker.services, &parts).await?;
+        broker.api = api;
         broker.orphans = Some(actix_rt::spawn(client.finish_start()));
         self.start_cluster_events(client, &broker.runtime);
         self.open_listeners(&mut broker, &handles, &parts).await?;
+        // Last, so that a node that says that it is ready has its listeners.
+        broker.admin_socket = OpenSocket::open(self.data, local_api);
         Ok(broker)
     }
 
@@ -239,8 +243,7 @@ impl<'a> Startup<'a> {
         drop(runtime.spawn(cluster_events::run(client, is_published, expiry_s)));
     }
 
-    /// Opens the HTTP listeners that no service has opened, the MQTT listeners and the admin
-    /// socket.
+    /// Opens the HTTP listeners that no service has opened, and the MQTT listeners.
     async fn open_listeners(
         &self,
         broker: &mut Broker,
@@ -248,7 +251,6 @@ impl<'a> Startup<'a> {
         parts: &Parts,
     ) -> Result<(), BrokerError> {
         let Parts {
-            admin,
             health,
             sampler,
             files,
@@ -291,7 +293,6 @@ impl<'a> Startup<'a> {
             broker.listeners.push(listener::start(settings, &shared)?);
         }
         health.set_listeners(broker.listeners.clone());
-        broker.admin = open_admin(&broker.runtime, self.data.to_owned(), Arc::clone(admin)).await?;
         Ok(())
     }
 }
@@ -342,29 +343,6 @@ async fn start_disk_monitor(
     disk.sample().await;
     drop(runtime.spawn(Arc::clone(&disk).run(CpuThrottling::current)));
     disk
-}
-
-/// Opens the admin socket. A failure is only logged, because the node can serve clients without it.
-async fn open_admin(
-    runtime: &ClusterRuntime,
-    data: PathBuf,
-    handler: Arc<NodeAdmin>,
-) -> Result<Option<AdminHandle>, BrokerError> {
-    let opened = runtime.spawn(async move {
-        // With in-memory persistence, the directory may not exist yet.
-        std::fs::create_dir_all(&data)?;
-        crate::admin::serve(&data, handler)
-    });
-    Ok(match opened.await? {
-        Ok(handle) => Some(handle),
-        Err(error) => {
-            tracing::warn!(
-                %error,
-                "cannot open the admin socket in the data directory; `troupemq cluster` cannot reach this node"
-            );
-            None
-        }
-    })
 }
 
 /// Warns of `<resources>` values that do not fit this machine.

@@ -58,8 +58,8 @@ impl Broker {
             () = in_time => false,
         };
         if stopped {
-            if let Some(admin) = self.admin {
-                admin.finish().await;
+            if let Some(socket) = self.admin_socket {
+                socket.finish().await;
             }
             let events = self.node.events.clone();
             _ = actix_rt::task::spawn_blocking(move || events.flush(EVENT_LOG_TIMEOUT)).await;

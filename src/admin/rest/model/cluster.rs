@@ -232,6 +232,15 @@ pub struct CommandResponse {
     pub progress: Vec<String>,
 }
 
+/// One line of the response to a command on the admin socket. The last is `Done` or `Failed`.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum CommandEvent {
+    Progress(String),
+    Done(String),
+    Failed(String),
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,14 +1,15 @@
 //! The state of the cluster, and the commands of `troupemq cluster`. Unknown parameters are
 //! refused, because a misspelled `node` would select the wrong node.
 
-use actix_web::web::{Data, Json};
-use actix_web::{get, post};
+use actix_web::web::{Bytes, Data, Json};
+use actix_web::{HttpRequest, HttpResponse, get, post};
+use futures_util::{StreamExt, stream};
 use serde::Deserialize;
 use utoipa::{IntoParams, IntoResponses};
 
 use super::{Answer, module};
-use crate::rest::model::{CommandResponse, NodeItem, Page, StatusReport};
-use crate::rest::{ApiError, Module, Params};
+use crate::rest::model::{CommandEvent, CommandResponse, NodeItem, Page, StatusReport};
+use crate::rest::{AdminSocket, ApiError, Module, Params};
 use crate::service::{Admin, ClusterCommand};
 
 pub(super) fn routes() -> Module {
@@ -114,85 +115,142 @@ enum CommandResponses {
     Refused,
 }
 
+/// On the admin socket, a command for this node is answered with 202 as soon as it reports progress.
+/// The body then has one [`CommandEvent`] per line.
+async fn run(
+    request: &HttpRequest,
+    admin: &Admin,
+    node: Option<&str>,
+    command: ClusterCommand,
+) -> Result<HttpResponse, ApiError> {
+    if node.is_some() || request.app_data::<AdminSocket>().is_none() {
+        return Ok(HttpResponse::Ok().json(admin.command(node, command).await?));
+    }
+    let mut events = Box::pin(admin.start_command(command));
+    match events.next().await {
+        Some(CommandEvent::Done(message)) => Ok(HttpResponse::Ok().json(CommandResponse {
+            message,
+            progress: Vec::new(),
+        })),
+        Some(CommandEvent::Failed(error)) => Err(ApiError::conflict(error)),
+        first => {
+            let line = |event| serde_json::to_string(&event).map(|json| Bytes::from(json + "\n"));
+            Ok(HttpResponse::Accepted()
+                .content_type("application/x-ndjson")
+                .streaming(stream::iter(first).chain(events).map(line)))
+        }
+    }
+}
+
 /// Move clients and leadership off a node
 ///
 /// The drain continues if the caller stops waiting.
 #[utoipa::path(tag = "Cluster", params(NodeQuery), responses(CommandResponses))]
 #[post("/api/v1/cluster/drain")]
-async fn drain_node(admin: Data<Admin>, query: Params<NodeQuery>) -> Answer<CommandResponse> {
-    admin
-        .command(query.node.as_deref(), ClusterCommand::Drain)
-        .await
-        .map(Json)
+async fn drain_node(
+    request: HttpRequest,
+    admin: Data<Admin>,
+    query: Params<NodeQuery>,
+) -> Result<HttpResponse, ApiError> {
+    run(
+        &request,
+        &admin,
+        query.node.as_deref(),
+        ClusterCommand::Drain,
+    )
+    .await
 }
 
 /// End a drain
 #[utoipa::path(tag = "Cluster", params(NodeQuery), responses(CommandResponses))]
 #[post("/api/v1/cluster/undrain")]
-async fn undrain_node(admin: Data<Admin>, query: Params<NodeQuery>) -> Answer<CommandResponse> {
-    admin
-        .command(query.node.as_deref(), ClusterCommand::Undrain)
-        .await
-        .map(Json)
+async fn undrain_node(
+    request: HttpRequest,
+    admin: Data<Admin>,
+    query: Params<NodeQuery>,
+) -> Result<HttpResponse, ApiError> {
+    run(
+        &request,
+        &admin,
+        query.node.as_deref(),
+        ClusterCommand::Undrain,
+    )
+    .await
 }
 
 /// Disconnect excess clients from nodes that have more than their share
 #[utoipa::path(tag = "Cluster", params(NodeQuery), responses(CommandResponses))]
 #[post("/api/v1/cluster/rebalance")]
 async fn rebalance_clients(
+    request: HttpRequest,
     admin: Data<Admin>,
     query: Params<NodeQuery>,
-) -> Answer<CommandResponse> {
-    admin
-        .command(query.node.as_deref(), ClusterCommand::Rebalance)
-        .await
-        .map(Json)
+) -> Result<HttpResponse, ApiError> {
+    run(
+        &request,
+        &admin,
+        query.node.as_deref(),
+        ClusterCommand::Rebalance,
+    )
+    .await
 }
 
 /// Remove a node from the cluster permanently and stop it
 #[utoipa::path(tag = "Cluster", params(ConfirmQuery), responses(CommandResponses))]
 #[post("/api/v1/cluster/leave")]
-async fn leave_cluster(admin: Data<Admin>, query: Params<ConfirmQuery>) -> Answer<CommandResponse> {
+async fn leave_cluster(
+    request: HttpRequest,
+    admin: Data<Admin>,
+    query: Params<ConfirmQuery>,
+) -> Result<HttpResponse, ApiError> {
     query.check()?;
-    admin
-        .command(query.node.as_deref(), ClusterCommand::Leave)
-        .await
-        .map(Json)
+    run(
+        &request,
+        &admin,
+        query.node.as_deref(),
+        ClusterCommand::Leave,
+    )
+    .await
 }
 
 /// Remove a dead member
 #[utoipa::path(tag = "Cluster", params(ForgetQuery), responses(CommandResponses))]
 #[post("/api/v1/cluster/forget")]
-async fn forget_member(admin: Data<Admin>, query: Params<ForgetQuery>) -> Answer<CommandResponse> {
-    admin
-        .command(
-            query.node.as_deref(),
-            ClusterCommand::Forget {
-                member: query.member.clone(),
-            },
-        )
-        .await
-        .map(Json)
+async fn forget_member(
+    request: HttpRequest,
+    admin: Data<Admin>,
+    query: Params<ForgetQuery>,
+) -> Result<HttpResponse, ApiError> {
+    run(
+        &request,
+        &admin,
+        query.node.as_deref(),
+        ClusterCommand::Forget {
+            member: query.member.clone(),
+        },
+    )
+    .await
 }
 
 /// Transfer Raft leadership
 #[utoipa::path(tag = "Cluster", params(TransferQuery), responses(CommandResponses))]
 #[post("/api/v1/cluster/transfer-leadership")]
 async fn transfer_leadership(
+    request: HttpRequest,
     admin: Data<Admin>,
     query: Params<TransferQuery>,
-) -> Answer<CommandResponse> {
+) -> Result<HttpResponse, ApiError> {
     let TransferQuery { to, group, .. } = &query.0;
-    admin
-        .command(
-            query.node.as_deref(),
-            ClusterCommand::TransferLeadership {
-                to: to.clone(),
-                group: group.clone(),
-            },
-        )
-        .await
-        .map(Json)
+    run(
+        &request,
+        &admin,
+        query.node.as_deref(),
+        ClusterCommand::TransferLeadership {
+            to: to.clone(),
+            group: group.clone(),
+        },
+    )
+    .await
 }
 
 /// Let a node that lost its data vote
@@ -200,10 +258,17 @@ async fn transfer_leadership(
 /// Acknowledged data that no remaining disk holds is lost.
 #[utoipa::path(tag = "Cluster", params(ConfirmQuery), responses(CommandResponses))]
 #[post("/api/v1/cluster/accept-loss")]
-async fn accept_loss(admin: Data<Admin>, query: Params<ConfirmQuery>) -> Answer<CommandResponse> {
+async fn accept_loss(
+    request: HttpRequest,
+    admin: Data<Admin>,
+    query: Params<ConfirmQuery>,
+) -> Result<HttpResponse, ApiError> {
     query.check()?;
-    admin
-        .command(query.node.as_deref(), ClusterCommand::AcceptLoss)
-        .await
-        .map(Json)
+    run(
+        &request,
+        &admin,
+        query.node.as_deref(),
+        ClusterCommand::AcceptLoss,
+    )
+    .await
 }

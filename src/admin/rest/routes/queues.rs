@@ -9,7 +9,7 @@ use super::{Answer, module};
 use crate::rest::model::{
     ListedQueue, MessageView, Page, Removed, SharedSubscription, SharedSubscriptionResponse,
 };
-use crate::rest::{ApiError, Caller, Module, Params};
+use crate::rest::{AdminSocket, ApiError, Caller, Module, Params};
 use crate::service::{Admin, QueueOwner, group_id};
 
 pub(super) fn routes() -> Module {
@@ -27,8 +27,18 @@ pub(super) fn routes() -> Module {
 /// List the fullest queues
 #[utoipa::path(tag = "Queues", params(Limit), responses((status = 200, description = "Fullest first.", body = Page<ListedQueue>)))]
 #[get("/api/v1/mqtt/queues")]
-async fn list_queues(admin: Data<Admin>, limit: Params<Limit>) -> Answer<Page<ListedQueue>> {
-    let page = admin.fullest_queues(limit.get()?).await?;
+async fn list_queues(
+    request: HttpRequest,
+    admin: Data<Admin>,
+    limit: Params<Limit>,
+) -> Answer<Page<ListedQueue>> {
+    let limit = limit.get()?;
+    // `troupemq queues` also works on a node that reaches no majority.
+    let page = if request.app_data::<AdminSocket>().is_some() {
+        admin.fullest_known_queues(limit).await?
+    } else {
+        admin.fullest_queues(limit).await?
+    };
     Ok(Json(admin.with_grace_ends(page)))
 }
 

@@ -35,12 +35,7 @@ struct NodeListener {
 impl Recorder {
     pub fn own_details(&self) -> NodeDetails {
         let config = self.context.config();
-        let bound = self
-            .sources
-            .health
-            .as_ref()
-            .map(|health| health.mqtt().listeners)
-            .unwrap_or_default();
+        let bound = self.sources.health.mqtt().listeners;
         let describe = |listener: &ListenerSettings| {
             let (scheme, path) = match &listener.kind {
                 ListenerKind::Tcp => ("mqtt", ""),

@@ -21,7 +21,7 @@ use super::health::NodeHealth;
 use super::sample::Sampler;
 use crate::listener::open_files::FileBudget;
 use crate::service::{ServiceContext, StartError};
-use troupemq_http::rest::ApiServer;
+use troupemq_http::rest::{ApiServer, LocalApi};
 
 /// The parts of the broker that the REST API uses.
 pub(super) struct Parts {
@@ -38,7 +38,7 @@ pub(super) struct Parts {
 pub(super) async fn start(
     context: &ServiceContext,
     parts: &Parts,
-) -> Result<Option<ApiServer>, StartError> {
+) -> Result<(Option<ApiServer>, LocalApi), StartError> {
     kafka::start(context)?;
     mongodb::start(context)?;
     postgresql::start(context)?;

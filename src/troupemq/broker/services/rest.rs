@@ -7,17 +7,13 @@ mod oidc;
 mod reload;
 
 use std::net::SocketAddr;
-use std::path::Path;
 use std::sync::Arc;
 
 use tokio::sync::watch;
-use tokio_util::sync::CancellationToken;
 
 use super::Parts;
 use crate::broker::reachable;
 use crate::config::settings::{HttpListenerKind, PersistenceMode};
-use crate::config::{Config, Settings};
-use crate::internal_client::InternalClient;
 use crate::service::{ServiceContext, StartError};
 use troupemq_http::admin::{Admin, AdminSettings};
 use troupemq_http::console::{self, Sources};
@@ -27,14 +23,10 @@ use troupemq_http::rest::{self, Access, Api, ApiServer, Listener, LocalApi, Moni
 const FOLDER: &str = "admin";
 
 /// The admin service runs on every node, because other nodes and the admin socket ask it.
-pub(in crate::broker) fn start_admin(
-    client: &InternalClient,
-    (node, config): (&Settings, Option<&Arc<Config>>),
-    data: &Path,
-    parts: &Parts,
-    stopping: CancellationToken,
-) -> Result<Arc<Admin>, StartError> {
+fn start_admin(context: &ServiceContext, parts: &Parts) -> Result<Arc<Admin>, StartError> {
+    let node = &context.config().loaded.settings;
     let api = &node.rest_api;
+    let data = context.data();
     let settings = AdminSettings {
         folder: data.join(FOLDER),
         is_persistent: node.persistence == PersistenceMode::File,
@@ -43,10 +35,9 @@ pub(in crate::broker) fn start_admin(
         audit_log: api.audit_log,
         trace_bytes_max: api.trace_max_bytes,
     };
-    let control = Arc::new(control::Control::new(client.node(), config.cloned(), parts));
-    let admin = Admin::start(client.clone(), control, settings, stopping).map_err(StartError)?;
-    parts.admin.connect_service(&admin);
-    Ok(admin)
+    let control = Arc::new(control::Control::new(context, parts));
+    let client = context.client().clone();
+    Admin::start(client, control, settings, context.stopping()).map_err(StartError)
 }
 
 #[allow(
@@ -57,16 +48,10 @@ pub(super) async fn start(
     context: &ServiceContext,
     parts: &Parts,
     expiring: watch::Receiver<Vec<String>>,
-) -> Result<Option<ApiServer>, StartError> {
+) -> Result<(Option<ApiServer>, LocalApi), StartError> {
     let node = &context.config().loaded.settings;
     let api = node.rest_api.clone();
-    let admin = start_admin(
-        context.client(),
-        (node, Some(context.config())),
-        context.data(),
-        parts,
-        context.stopping(),
-    )?;
+    let admin = start_admin(context, parts)?;
 
     let plain = node
         .http
@@ -89,13 +74,13 @@ pub(super) async fn start(
     );
     let settings = reload::start(context, Arc::clone(&access));
     let is_listening = !listeners.is_empty() || parts.console.is_some();
-    let console = console::start_with(
+    let console = console::start(
         context,
         is_listening,
         Sources {
             expiring,
             settings,
-            health: Some(parts.health.clone()),
+            health: parts.health.clone(),
         },
     );
     let mut modules = vec![
@@ -108,11 +93,9 @@ pub(super) async fn start(
         let (admin, access, modules) = (Arc::clone(&admin), Arc::clone(&access), modules.clone());
         move || Api::new(admin, access, modules)
     };
-    parts
-        .admin
-        .connect_api(LocalApi::start(local, context.stopping()));
+    let local = LocalApi::new(local);
     if !is_listening {
-        return Ok(None);
+        return Ok((None, local));
     }
 
     admin.prepare_listing();
@@ -147,7 +130,7 @@ pub(super) async fn start(
     };
     let server = server.map_err(StartError)?;
     announce(context, &server, preferred);
-    Ok(Some(server))
+    Ok((Some(server), local))
 }
 
 /// Announces the server's URLs, and warns if the console did not get its `preferred` port.

@@ -14,7 +14,7 @@ use super::configs::{self, NodeConfig, Source};
 use super::control::Action;
 use super::process::Process;
 use super::{Error, NAMES, POLL};
-use crate::admin::{self, Answer};
+use crate::cli::remote::cluster::local_status;
 
 const READY_WITHIN: Duration = Duration::from_secs(120);
 /// The end of a log that is searched for its last line.
@@ -197,8 +197,7 @@ impl Node {
 
 /// A new cluster serves clients before all nodes vote, but would not yet survive a failure.
 async fn is_ready(data: PathBuf) -> bool {
-    let status = move || admin::call(&data, admin::Command::Status, |_| {});
-    let Ok(Ok(Answer::Status(report))) = tokio::task::spawn_blocking(status).await else {
+    let Ok(Some(report)) = tokio::task::spawn_blocking(move || local_status(&data)).await else {
         return false;
     };
     report.ready

@@ -13,8 +13,7 @@ use rustix::termios;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use super::Error;
-use crate::admin::client::io_error;
+use super::{Error, socket_error};
 use crate::admin::socket;
 use crate::cli::{hide_typing, write_line};
 
@@ -199,12 +198,10 @@ impl Api {
         })
     }
 
-    fn through_socket(data: &Path) -> Result<Self, Error> {
+    pub(super) fn through_socket(data: &Path) -> Result<Self, Error> {
         let address = socket::connect(data)
             .and_then(|_| socket::Address::within(data))
-            .map_err(|error| {
-                Error::Unreachable(io_error(data, &data.join(socket::FILE_NAME), error).to_string())
-            })?;
+            .map_err(|error| Error::Unreachable(socket_error::describe(data, &error)))?;
         let client = builder()
             .no_proxy()
             .tls_certs_only([])

@@ -1,19 +1,16 @@
 //! `troupemq ban`.
 
-use std::io;
-use std::path::Path;
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use reqwest::Method;
 use serde_json::json;
-use troupemq_http::rest::model::{BanRequest, BanResponse, Timestamp};
+use troupemq_http::rest::model::{Ban, BanCause, BanRequest, BanResponse, Timestamp};
 
-use super::api::{Api, ApiArgs, LONG, parse};
+use super::api::{Api, ApiArgs, LONG, page_size, parse};
 use super::output::{self, or_dash, time};
 use super::target::{DataDirectory, Target, url_or_data};
-use super::{Error, exit_code, write_line};
-use crate::admin::{self, Answer, listing};
+use super::{Error, exit_code};
 
 #[derive(Debug, Args)]
 #[command(after_long_help = EXAMPLES, mut_args = url_or_data)]
@@ -86,31 +83,24 @@ pub fn run(arguments: &BanArgs) -> ExitCode {
         json,
         command,
     } = arguments;
-    let local = match command {
-        BanCommand::Add(_) if data.is_given => {
-            return exit_code(Err(Error::Usage(
-                "`ban add` uses the REST API; replace --data with --url".to_owned(),
-            )));
-        }
-        BanCommand::Add(ban) => {
-            return exit_code(Api::connect(api).and_then(|api| add_ban(&api, ban, *json)));
-        }
-        BanCommand::List => admin::Command::Bans,
-        BanCommand::Remove { client_id, address } => admin::Command::Pardon {
-            client_id: client_id.clone(),
-            address: address.clone(),
-        },
+    let connect = || {
+        Target::new(data, api)
+            .check_option("--json", *json)?
+            .connect()
     };
-    match Target::new(data, api).check_option("--json", *json) {
-        Err(error) => exit_code(Err(error)),
-        Ok(Target::Socket(data)) => query(data, local),
-        Ok(Target::Url(api) | Target::DefaultUrl(api)) => {
-            exit_code(Api::connect(api).and_then(|api| ban(&api, command, *json)))
+    exit_code(match command {
+        BanCommand::List => connect().and_then(|api| list(&api, *json)),
+        BanCommand::Remove { client_id, address } => {
+            connect().and_then(|api| remove(&api, client_id.as_deref(), address.as_deref(), *json))
         }
-    }
+        BanCommand::Add(_) if data.is_given => Err(Error::Usage(
+            "`ban add` uses the REST API; replace --data with --url".to_owned(),
+        )),
+        BanCommand::Add(ban) => Api::connect(api).and_then(|api| add(&api, ban, *json)),
+    })
 }
 
-fn add_ban(
+fn add(
     api: &Api,
     NewBan {
         client_id,
@@ -144,53 +134,79 @@ fn add_ban(
     })
 }
 
-fn ban(api: &Api, command: &BanCommand, json: bool) -> Result<(), Error> {
-    if let BanCommand::Remove { client_id, address } = command {
-        let targets = [("clientId", client_id), ("address", address)];
-        // As on the local socket, it is enough that one of the two is banned.
-        let mut is_removed = false;
-        for target in targets.iter().filter(|(_, value)| value.is_some()) {
-            match api.send(api.request(Method::DELETE, "mqtt/bans").query(&[target])) {
-                Ok(_) => is_removed = true,
-                Err(Error::Refused { status: 404, .. }) => {}
-                Err(error) => return Err(error),
-            }
+/// It is enough that one of the two is banned.
+fn remove(
+    api: &Api,
+    client_id: Option<&str>,
+    address: Option<&str>,
+    json: bool,
+) -> Result<(), Error> {
+    let targets = [("clientId", client_id), ("address", address)];
+    let mut is_removed = false;
+    for target in targets.iter().filter(|(_, value)| value.is_some()) {
+        match api.send(api.request(Method::DELETE, "mqtt/bans").query(&[target])) {
+            Ok(_) => is_removed = true,
+            Err(Error::Refused { status: 404, .. }) => {}
+            Err(error) => return Err(error),
         }
-        if !is_removed {
-            return Err(Error::Failed(listing::NO_SUCH_BAN.to_owned()));
-        }
-        return output::print(json, &json!({ "removed": true }), || {
-            Ok(listing::BAN_REMOVED.to_owned())
-        });
     }
-    let found = api.list("mqtt/bans", &[], None)?;
+    if !is_removed {
+        return Err(Error::Failed(
+            "the cluster has no such ban; see `troupemq ban list`".to_owned(),
+        ));
+    }
+    output::print(json, &json!({ "removed": true }), || {
+        Ok("removed the ban on all nodes".to_owned())
+    })
+}
+
+fn list(api: &Api, json: bool) -> Result<(), Error> {
+    let found = api.list("mqtt/bans", &[page_size(None)], None)?;
     output::print(json, &found, || {
-        Ok(listing::bans(
+        Ok(describe(
             &parse::<Vec<_>>(&found["items"])?,
             Timestamp::now(),
         ))
     })
 }
 
-pub(super) fn query(data: &Path, command: admin::Command) -> ExitCode {
-    match admin::call(data, command, |text| write_line(&mut io::stderr(), text)) {
-        Ok(Answer::Text(text)) => {
-            write_line(&mut io::stdout(), text);
-            ExitCode::SUCCESS
-        }
-        Ok(Answer::Status(_)) => {
-            write_line(
-                &mut io::stderr(),
-                "troupemq: unexpected response from the node",
-            );
-            ExitCode::FAILURE
-        }
-        Err(error) => {
-            let error = super::cluster::with_hint(&error, data);
-            write_line(&mut io::stderr(), format_args!("troupemq: {error}"));
-            ExitCode::FAILURE
-        }
-    }
+fn describe(bans: &[Ban], now: Timestamp) -> String {
+    let line = |ban: &Ban| {
+        let kind = if ban.client_id.is_some() {
+            "client id"
+        } else {
+            "address"
+        };
+        let name = ban
+            .client_id
+            .as_deref()
+            .or(ban.address.as_deref())
+            .unwrap_or_default();
+        let why = match ban.cause {
+            BanCause::Operator => "banned by an operator",
+            BanCause::Flapping => "connected too often",
+            BanCause::Takeovers => "was taken over too often",
+        };
+        let left = ban
+            .expires_at
+            .map(|until| format!("{} s left", until.0.saturating_sub(now.0).div_ceil(1000)));
+        let by: Vec<String> = [&ban.created_by, &ban.reason]
+            .into_iter()
+            .flatten()
+            .map(|text| text.escape_debug().to_string())
+            .collect();
+        let by = if by.is_empty() {
+            String::new()
+        } else {
+            format!("  ({})", by.join(": "))
+        };
+        format!(
+            "{kind} {}  {why}, {}{by}",
+            name.escape_debug(),
+            left.as_deref().unwrap_or("no end")
+        )
+    };
+    output::lines(bans.iter().map(line), "no bans")
 }
 
 #[cfg(test)]

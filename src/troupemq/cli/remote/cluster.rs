@@ -1,21 +1,16 @@
-//! `troupemq cluster`: sends a command to a node's admin socket and prints the response.
+//! `troupemq cluster`.
 
-use std::cmp::Reverse;
-use std::collections::BTreeSet;
-use std::fmt::Write as _;
-use std::io::{self, IsTerminal, Write as _};
+use std::io::{self, BufReader, IsTerminal, Write as _};
 use std::path::Path;
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
-use indicatif::BinaryBytes;
-use reqwest::Method;
-
-use crate::admin::report::{GroupReport, MemberReport, StatusReport};
-use crate::admin::{self, Answer, CallError};
-use troupemq_http::rest::model::{CommandResponse, QuorumReport};
+use reqwest::blocking::Response;
+use reqwest::{Method, StatusCode};
+use troupemq_http::rest::model::{CommandEvent, CommandResponse, StatusReport};
 
 use super::api::{Api, ApiArgs, LONG, parse};
+use super::status_table::table;
 use super::target::{DataDirectory, Target, url_or_data};
 use super::{EXIT_CONFIG, Error, exit_code, output, write_line};
 
@@ -144,22 +139,52 @@ Exit status: 0 success, 1 failure (for status: not ready), 2 usage error (for st
 
 /// Runs a command. Progress goes to standard error.
 pub fn run(arguments: &ClusterArgs) -> ExitCode {
+    send(arguments).unwrap_or_else(|error| {
+        let failure = exit_code(Err(error));
+        if matches!(arguments.command, ClusterCommand::Status { .. }) {
+            ExitCode::from(EXIT_CONFIG)
+        } else {
+            failure
+        }
+    })
+}
+
+fn send(arguments: &ClusterArgs) -> Result<ExitCode, Error> {
+    let command = &arguments.command;
     let node = arguments.target_node.as_deref();
-    let chosen = arguments.command.clone();
-    match Target::new(&arguments.data, &arguments.api).check_option("--node", node.is_some()) {
-        Err(error) => exit_code(Err(error)),
-        // A script that runs in the wrong directory must not drain or remove another node.
-        Ok(Target::DefaultUrl(_)) if node.is_none() && changes_receiver(&chosen) => exit_code(Err(Error::Failed(
+    let target =
+        Target::new(&arguments.data, &arguments.api).check_option("--node", node.is_some())?;
+    // A script that runs in the wrong directory must not drain or remove another node.
+    if matches!(target, Target::DefaultUrl(_)) && node.is_none() && changes_receiver(command) {
+        return Err(Error::Failed(
             "no node is running with the data directory ./data; name the node with --node, or its directory with --data".to_owned(),
-        ))),
-        Ok(Target::Socket(data)) => run_with(chosen, |command, progress| {
-            admin::call(data, command, progress).map_err(|error| with_hint(&error, data))
-        }),
-        Ok(Target::Url(api) | Target::DefaultUrl(api)) => run_with(chosen, |command, progress| {
-            let answer = Api::connect(api).and_then(|api| call_cluster(&api, command, node, progress));
-            answer.map_err(|error| output::visible(&error.to_string()))
-        }),
+        ));
     }
+    if *command == ClusterCommand::Leave && !confirm_leave() {
+        return Err(Error::Failed("cancelled; nothing was done".to_owned()));
+    }
+    let api = target.connect()?;
+    let confirmed = vec![("confirm", Some("true"))];
+    let (name, query) = match command {
+        ClusterCommand::Status { json } => return Ok(print_status(&status(&api, node)?, *json)),
+        ClusterCommand::Drain => ("drain", Vec::new()),
+        ClusterCommand::Undrain => ("undrain", Vec::new()),
+        ClusterCommand::Rebalance => ("rebalance", Vec::new()),
+        ClusterCommand::Leave => ("leave", confirmed),
+        ClusterCommand::AcceptLoss { .. } => ("accept-loss", confirmed),
+        ClusterCommand::Forget { node } => ("forget", vec![("member", Some(node.as_str()))]),
+        ClusterCommand::TransferLeadership { to, group } => (
+            "transfer-leadership",
+            vec![("to", to.as_deref()), ("group", group.as_deref())],
+        ),
+    };
+    let request = api
+        .request(Method::POST, &format!("cluster/{name}"))
+        .query(&query)
+        .query(&[("node", node)]);
+    let message = follow(&api, api.send(request.timeout(LONG))?)?;
+    write_line(&mut io::stdout(), message);
+    Ok(ExitCode::SUCCESS)
 }
 
 /// Whether the command changes the node that gets it.
@@ -176,118 +201,48 @@ fn changes_receiver(command: &ClusterCommand) -> bool {
     }
 }
 
-fn call_cluster(
-    api: &Api,
-    command: admin::Command,
-    node: Option<&str>,
-    progress: &mut dyn FnMut(&str),
-) -> Result<Answer, Error> {
-    let confirmed = || vec![("confirm", Some("true".to_owned()))];
-    let (name, query) = match command {
-        admin::Command::Status => {
-            let report = api.json(api.request(Method::GET, "cluster").query(&[("node", node)]))?;
-            return Ok(Answer::Status(parse(&report)?));
+/// Prints the progress of a command, and returns its message. Only the admin socket sends progress
+/// before the command ends.
+fn follow(api: &Api, response: Response) -> Result<String, Error> {
+    let progress = |line: &str| write_line(&mut io::stderr(), output::visible(line));
+    if response.status() != StatusCode::ACCEPTED {
+        let finished: CommandResponse = response.json().map_err(|error| api.unreachable(&error))?;
+        finished.progress.iter().for_each(|line| progress(line));
+        return Ok(finished.message);
+    }
+    let events = serde_json::Deserializer::from_reader(BufReader::new(response)).into_iter();
+    for event in events.map_while(Result::ok) {
+        match event {
+            CommandEvent::Progress(line) => progress(&line),
+            CommandEvent::Done(message) => return Ok(message),
+            CommandEvent::Failed(error) => return Err(Error::Failed(error)),
         }
-        admin::Command::Drain => ("drain", Vec::new()),
-        admin::Command::Undrain => ("undrain", Vec::new()),
-        admin::Command::Rebalance => ("rebalance", Vec::new()),
-        admin::Command::Leave => ("leave", confirmed()),
-        admin::Command::AcceptLoss => ("accept-loss", confirmed()),
-        admin::Command::Forget { node } => ("forget", vec![("member", Some(node))]),
-        admin::Command::TransferLeadership { to, group } => {
-            ("transfer-leadership", vec![("to", to), ("group", group)])
-        }
-        other => return Err(Error::Usage(format!("{other:?} is not a cluster command"))),
-    };
-    let request = api
-        .request(Method::POST, &format!("cluster/{name}"))
-        .query(&query)
-        .query(&[("node", node)]);
-    let finished: CommandResponse = parse(&api.json(request.timeout(LONG))?)?;
-    finished.progress.iter().for_each(|line| progress(line));
-    Ok(Answer::Text(finished.message))
+    }
+    Err(Error::Unreachable(
+        "the node stopped before the command finished; check its log, start it, and run the command again".to_owned(),
+    ))
 }
 
-/// Adds other ways to reach a node: the data directories of `troupemq local` or directly below the
-/// given one, or else the REST API.
-pub(super) fn with_hint(error: &CallError, data: &Path) -> String {
-    if !matches!(
-        error,
-        CallError::NoDirectory { .. } | CallError::NotRunning { .. }
-    ) {
-        return error.to_string();
-    }
-    let entries = [data, Path::new("data-cluster")]
-        .into_iter()
-        .flat_map(|folder| std::fs::read_dir(folder).into_iter().flatten());
-    let nodes = entries
-        .flatten()
-        .map(|entry| entry.path())
-        .filter(|path| path != data && path.join("admin.sock").exists());
-    let options: BTreeSet<String> = nodes
-        .map(|path| format!("--data {}", path.display()))
-        .collect();
-    if options.is_empty() {
-        format!("{error}; for a node on another machine, set --url to its REST API")
+fn status(api: &Api, node: Option<&str>) -> Result<StatusReport, Error> {
+    parse(&api.json(api.request(Method::GET, "cluster").query(&[("node", node)]))?)
+}
+
+/// The status of the node with this data directory, if it answers.
+pub(in crate::cli) fn local_status(data: &Path) -> Option<StatusReport> {
+    status(&Api::through_socket(data).ok()?, None).ok()
+}
+
+fn print_status(status: &StatusReport, json: bool) -> ExitCode {
+    let text = if json {
+        serde_json::to_string_pretty(status).unwrap_or_default()
     } else {
-        format!("{error}; try {}", Vec::from_iter(options).join(" or "))
-    }
-}
-
-/// Like [`run`], with another way to reach the node. `call` gets a function for progress lines.
-fn run_with(
-    chosen: ClusterCommand,
-    call: impl FnOnce(admin::Command, &mut dyn FnMut(&str)) -> Result<Answer, String>,
-) -> ExitCode {
-    let json = chosen == ClusterCommand::Status { json: true };
-    let is_status = matches!(chosen, ClusterCommand::Status { .. });
-    if chosen == ClusterCommand::Leave && !confirm_leave() {
-        write_line(&mut io::stderr(), "troupemq: cancelled; nothing was done");
-        return ExitCode::FAILURE;
-    }
-    match call(command(chosen), &mut |text| {
-        write_line(&mut io::stderr(), text)
-    }) {
-        Ok(Answer::Status(status)) => {
-            let text = if json {
-                serde_json::to_string_pretty(&status).unwrap_or_default()
-            } else {
-                table(&status)
-            };
-            write_line(&mut io::stdout(), text.trim_end());
-            if status.ready {
-                ExitCode::SUCCESS
-            } else {
-                ExitCode::FAILURE
-            }
-        }
-        Ok(Answer::Text(text)) => {
-            write_line(&mut io::stdout(), text);
-            ExitCode::SUCCESS
-        }
-        Err(error) => {
-            write_line(&mut io::stderr(), format_args!("troupemq: {error}"));
-            if is_status {
-                ExitCode::from(EXIT_CONFIG)
-            } else {
-                ExitCode::FAILURE
-            }
-        }
-    }
-}
-
-fn command(command: ClusterCommand) -> admin::Command {
-    match command {
-        ClusterCommand::Status { .. } => admin::Command::Status,
-        ClusterCommand::Drain => admin::Command::Drain,
-        ClusterCommand::Undrain => admin::Command::Undrain,
-        ClusterCommand::Rebalance => admin::Command::Rebalance,
-        ClusterCommand::Leave => admin::Command::Leave,
-        ClusterCommand::Forget { node } => admin::Command::Forget { node },
-        ClusterCommand::AcceptLoss { .. } => admin::Command::AcceptLoss,
-        ClusterCommand::TransferLeadership { to, group } => {
-            admin::Command::TransferLeadership { to, group }
-        }
+        table(status)
+    };
+    write_line(&mut io::stdout(), text.trim_end());
+    if status.ready {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::FAILURE
     }
 }
 
@@ -305,236 +260,12 @@ fn confirm_leave() -> bool {
         && ["y", "yes"].contains(&answer.trim().to_lowercase().as_str())
 }
 
-/// Formats the report as text tables.
-fn table(status: &StatusReport) -> String {
-    let mut out = String::new();
-    write_summary(&mut out, status);
-    out.push('\n');
-    write_members(&mut out, status);
-    out.push('\n');
-    write_groups(&mut out, status);
-    out
-}
-
-fn write_summary(out: &mut String, status: &StatusReport) {
-    let id = status.cluster_id.as_deref().unwrap_or("none yet");
-    _ = writeln!(
-        out,
-        "node     {} (TroupeMQ {})\ncluster  {id}",
-        status.node, status.version
-    );
-    if let Some(version) = status.cluster_version {
-        _ = writeln!(out, "version  cluster version {version}");
-    }
-    match &status.waiting_for {
-        _ if status.ready => out.push_str("ready    yes\n"),
-        Some(waiting) => {
-            _ = writeln!(
-                out,
-                "ready    no, for {} s: waiting for {}",
-                waiting.for_ms / 1000,
-                waiting.what
-            )
-        }
-        None => out.push_str("ready    no\n"),
-    }
-    write_memory(out, status);
-    if let Some(QuorumReport {
-        voters,
-        reachable,
-        margin,
-        ..
-    }) = &status.quorum
-    {
-        _ = writeln!(
-            out,
-            "quorum   {reachable} of {voters} voters reachable, margin {margin}"
-        );
-        if status.members.len() == 2 {
-            out.push_str(
-                "warning  a cluster of two nodes tolerates no failure; add a third node\n",
-            );
-        }
-    }
-    status
-        .warnings
-        .iter()
-        .for_each(|warning| _ = writeln!(out, "warning  {warning}"));
-}
-
-/// Describes the fullest member, because that one decides what the cluster refuses.
-fn write_memory(out: &mut String, status: &StatusReport) {
-    let fullest = status
-        .memory
-        .iter()
-        .max_by_key(|(_, it)| (it.full, it.percent));
-    let Some((name, memory)) = fullest else {
-        return;
-    };
-    _ = writeln!(
-        out,
-        "memory   {} % of the mark of {}; {name} uses {} of {}",
-        memory.percent,
-        BinaryBytes(memory.mark),
-        BinaryBytes(memory.used),
-        BinaryBytes(memory.limit)
-    );
-    let mut parts: Vec<_> = memory
-        .parts
-        .iter()
-        .filter(|(_, bytes)| **bytes > 0)
-        .collect();
-    parts.sort_by_key(|(_, bytes)| Reverse(**bytes));
-    let parts: Vec<_> = parts
-        .into_iter()
-        .map(|(kind, bytes)| format!("{kind} {}", BinaryBytes(*bytes)))
-        .collect();
-    if !parts.is_empty() {
-        _ = writeln!(out, "counted  {}", parts.join(", "));
-    }
-}
-
-fn write_members(out: &mut String, status: &StatusReport) {
-    let zones = &status.zones;
-    // The last column stays blank in a cluster without zones.
-    let (zone_head, no_zone) = if zones.is_empty() {
-        ("", "")
-    } else {
-        ("ZONE", "-")
-    };
-    let own_delays = status.delays.get(&status.node);
-    let members = status.members.iter().map(|member| {
-        let round_trip = own_delays.and_then(|it| it.rtt.get(&member.name));
-        let throttled = status.delays.get(&member.name).and_then(|it| it.throttled);
-        [
-            member.name.clone(),
-            if member.address.is_empty() {
-                "-".to_owned()
-            } else {
-                member.address.clone()
-            },
-            state(member).to_owned(),
-            member.version.clone().unwrap_or_else(|| "-".to_owned()),
-            member
-                .protocol
-                .map_or_else(|| "-".to_owned(), |(min, max)| format!("{min}..{max}")),
-            member.incarnation.to_string(),
-            status
-                .flushes
-                .get(&member.name)
-                .map_or_else(|| "-".to_owned(), |it| format!("{:.1}ms", it.milliseconds)),
-            round_trip.map_or_else(|| "-".to_owned(), |ms| format!("{ms:.1}ms")),
-            throttled.map_or_else(|| "-".to_owned(), |percent| format!("{percent}%")),
-            zones
-                .get(&member.name)
-                .map_or(no_zone, String::as_str)
-                .to_owned(),
-        ]
-    });
-    columns(
-        out,
-        [
-            "MEMBER",
-            "ADDRESS",
-            "STATE",
-            "VERSION",
-            "PROTOCOL",
-            "INCARNATION",
-            "FLUSH",
-            "RTT",
-            "THROTTLED",
-            zone_head,
-        ],
-        members,
-    );
-}
-
-fn write_groups(out: &mut String, status: &StatusReport) {
-    let groups = status.groups.iter().map(|group| {
-        [
-            group.name.clone(),
-            group.leader.clone().unwrap_or_else(|| "none".to_owned()),
-            group.term.to_string(),
-            replicas(group),
-            group.last_log_index.to_string(),
-            group.applied_index.to_string(),
-            group.lag.to_string(),
-        ]
-    });
-    columns(
-        out,
-        [
-            "GROUP",
-            "LEADER",
-            "TERM",
-            "VOTERS (LEARNERS)",
-            "LOG",
-            "APPLIED",
-            "LAG",
-        ],
-        groups,
-    );
-}
-
-fn state(member: &MemberReport) -> &'static str {
-    match (member.alive, member.connected, member.draining) {
-        (true, true, true) => "draining",
-        (true, true, false) => "alive",
-        (true, false, _) => "unreachable",
-        (false, true, _) => "starting",
-        (false, false, _) => "dead",
-    }
-}
-
-fn replicas(group: &GroupReport) -> String {
-    if group.voters.is_empty() {
-        return "unknown".to_owned();
-    }
-    let voters = group.voters.join(",");
-    let all = if group.learners.is_empty() {
-        voters
-    } else {
-        format!("{voters} ({})", group.learners.join(","))
-    };
-    if group.changing {
-        format!("{all}, changing")
-    } else {
-        all
-    }
-}
-
-fn columns<const N: usize>(
-    out: &mut String,
-    head: [&str; N],
-    rows: impl Iterator<Item = [String; N]>,
-) {
-    let rows: Vec<[String; N]> = std::iter::once(head.map(str::to_owned))
-        .chain(rows)
-        .collect();
-    let width = |column: usize| {
-        rows.iter()
-            .map(|row| row[column].chars().count())
-            .max()
-            .unwrap_or(0)
-    };
-    let widths: [usize; N] = std::array::from_fn(width);
-    for row in &rows {
-        let cells: Vec<String> = row
-            .iter()
-            .zip(widths)
-            .map(|(cell, width)| format!("{cell:<width$}"))
-            .collect();
-        _ = writeln!(out, "{}", cells.join("  ").trim_end());
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use clap::Parser;
     use clap::error::ErrorKind;
 
     use super::*;
-    use crate::admin::report::Waiting;
     use crate::cli::{Cli, Command};
 
     fn parse_args(args: &[&str]) -> Result<ClusterArgs, clap::Error> {
@@ -554,8 +285,8 @@ mod tests {
             let parsed = parse_args(args).unwrap();
             assert_eq!(parsed.data.path, Path::new("d"));
             assert_eq!(
-                command(parsed.command),
-                admin::Command::Forget {
+                parsed.command,
+                ClusterCommand::Forget {
                     node: "n3".to_owned()
                 }
             );
@@ -565,12 +296,12 @@ mod tests {
         let to = Some("n2".to_owned());
         let group = Some("meta".to_owned());
         assert_eq!(
-            command(parsed.command),
-            admin::Command::TransferLeadership { to, group }
+            parsed.command,
+            ClusterCommand::TransferLeadership { to, group }
         );
         assert_eq!(
-            command(parse_args(&["leave"]).unwrap().command),
-            admin::Command::Leave
+            parse_args(&["leave"]).unwrap().command,
+            ClusterCommand::Leave
         );
         for args in [
             &["forget"][..],
@@ -599,80 +330,6 @@ mod tests {
             "Exit status",
         ] {
             assert!(help.to_string().contains(word), "no {word} in {help}");
-        }
-    }
-
-    #[test]
-    fn the_status_table_shows_members_and_groups() {
-        let member = |name: &str, alive, connected| MemberReport {
-            name: name.to_owned(),
-            address: format!("{name}:7000"),
-            alive,
-            connected,
-            version: alive.then(|| "1.2.3".to_owned()),
-            protocol: alive.then_some((2, 3)),
-            ..MemberReport::default()
-        };
-        let plain = StatusReport {
-            node: "node1".to_owned(),
-            waiting_for: Some(Waiting {
-                what: "a leader of group 0".to_owned(),
-                since_ms: 0,
-                for_ms: 61_000,
-            }),
-            members: vec![
-                member("node1", true, true),
-                member("a-longer-name", false, false),
-            ],
-            groups: vec![GroupReport {
-                name: "meta".to_owned(),
-                voters: vec!["node1".to_owned(), "node2".to_owned()],
-                learners: vec!["node6".to_owned()],
-                ..GroupReport::default()
-            }],
-            warnings: vec!["settings differ".to_owned()],
-            quorum: Some(QuorumReport {
-                voters: 2,
-                reachable: 1,
-                margin: -1,
-                unreachable: vec!["node2".to_owned()],
-            }),
-            cluster_version: Some(9),
-            ..StatusReport::default()
-        };
-        let flushes = r#"{"node1": {"milliseconds": 4.21, "utilization": 9, "saturated": false}}"#;
-        let mut detailed = plain.clone();
-        detailed.flushes = serde_json::from_str(flushes).unwrap();
-        detailed.zones.insert("node1".to_owned(), "a".to_owned());
-        let delays = r#"{"node1": {"throttled": 90, "rtt": {"a-longer-name": 10.04}}}"#;
-        detailed.delays = serde_json::from_str(delays).unwrap();
-        let zoned = table(&detailed);
-        for end in [
-            "INCARNATION  FLUSH  RTT     THROTTLED  ZONE",
-            "2..3      0            4.2ms  -       90%        a",
-            "-         0            -      10.0ms  -          -",
-        ] {
-            assert!(
-                zoned.lines().any(|line| line.ends_with(end)),
-                "no {end:?} in\n{zoned}"
-            );
-        }
-        let text = table(&plain);
-        for line in [
-            "cluster  none yet",
-            "version  cluster version 9",
-            "ready    no, for 61 s: waiting for a leader of group 0",
-            "quorum   1 of 2 voters reachable, margin -1",
-            "warning  a cluster of two nodes tolerates no failure; add a third node",
-            "warning  settings differ",
-            "node1          node1:7000          alive  1.2.3    2..3      0            -      -    -",
-            "a-longer-name  a-longer-name:7000  dead   -        -         0            -      -    -",
-            "meta   none    0     node1,node2 (node6)  0    0        0",
-        ] {
-            assert!(
-                text.lines().any(|found| found == line),
-                "no {line:?} in\n{text}"
-            );
         }
     }
 }

@@ -19,6 +19,8 @@ mod queue;
 pub mod queues;
 mod reauthorize;
 mod retained;
+mod socket_error;
+mod status_table;
 mod subscriptions;
 mod target;
 mod top;

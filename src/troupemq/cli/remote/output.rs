@@ -60,6 +60,13 @@ pub(super) fn print_list<T: serde::de::DeserializeOwned, const N: usize>(
     })
 }
 
+/// Joins lines, or returns `if_empty`.
+pub(super) fn lines(lines: impl Iterator<Item = String>, if_empty: &str) -> String {
+    Some(lines.collect::<Vec<_>>().join("\n"))
+        .filter(|text| !text.is_empty())
+        .unwrap_or_else(|| if_empty.to_owned())
+}
+
 /// Escapes control characters and marks that reorder text, so that text from a client can neither
 /// forge a line nor control the terminal.
 pub(super) fn visible(text: &str) -> String {

@@ -8,7 +8,7 @@ use clap::parser::ValueSource;
 use clap::{Arg, Command};
 
 use super::Error;
-use super::api::ApiArgs;
+use super::api::{Api, ApiArgs};
 
 const URL_HELP: &str = "Use the REST API at this URL instead of the local node's socket. If there is no --data and ./data is not a node's data directory, it defaults to TROUPEMQ_URL, or http://127.0.0.1:8888";
 
@@ -94,6 +94,13 @@ impl<'a> Target<'a> {
             Self::DefaultUrl(api)
         } else {
             Self::Socket(&data.path)
+        }
+    }
+
+    pub(super) fn connect(self) -> Result<Api, Error> {
+        match self {
+            Self::Socket(data) => Api::through_socket(data),
+            Self::Url(api) | Self::DefaultUrl(api) => Api::connect(api),
         }
     }
 

@@ -1,4 +1,4 @@
-//! Gives the admin service the commands of the admin socket, and the files of a diagnostic archive.
+//! Gives the admin service the cluster commands, and the files of a diagnostic archive.
 
 use std::sync::Arc;
 
@@ -6,16 +6,14 @@ use futures_util::future::BoxFuture;
 
 use crate::actor::ServerContext;
 use crate::addon::sections::{ClusterEventsSettings, PresenceSettings, SparkplugSettings};
-use crate::admin::report::StatusReport;
-use crate::admin::{Answer, Command, Handler, handler};
 use crate::broker::admin::NodeAdmin;
 use crate::broker::sample::Sampler;
 use crate::broker::services::Parts;
 use crate::config::Config;
+use crate::service::ServiceContext;
 use crate::sys_topics::SysTopicsSettings;
-use crate::telemetry::Metrics;
-use troupemq_http::admin::{ClusterCommand, NodeControl};
-use troupemq_http::rest::model::CommandResponse;
+use troupemq_http::admin::{ClusterCommand, NodeControl, Progress};
+use troupemq_http::rest::model::StatusReport;
 
 /// Files about the process and its machine. None holds arguments or environment variables.
 const SYSTEM_FILES: [&str; 5] = [
@@ -29,18 +27,17 @@ const SYSTEM_FILES: [&str; 5] = [
 pub(super) struct Control {
     admin: Arc<NodeAdmin>,
     sampler: Arc<Sampler>,
-    metrics: Arc<Metrics>,
-    /// `None` if the broker was started from `Settings` alone.
-    config: Option<Arc<Config>>,
+    node: Arc<ServerContext>,
+    config: Arc<Config>,
 }
 
 impl Control {
-    pub(super) fn new(node: &ServerContext, config: Option<Arc<Config>>, parts: &Parts) -> Self {
+    pub(super) fn new(context: &ServiceContext, parts: &Parts) -> Self {
         Self {
             admin: Arc::clone(&parts.admin),
             sampler: Arc::clone(&parts.sampler),
-            metrics: Arc::clone(&node.metrics),
-            config,
+            node: Arc::clone(context.node()),
+            config: Arc::clone(context.config()),
         }
     }
 }
@@ -51,9 +48,7 @@ impl NodeControl for Control {
     }
 
     fn is_topic_off(&self, level: &str) -> bool {
-        let Some(config) = &self.config else {
-            return false;
-        };
+        let config = &self.config;
         let addons = &config.loaded.settings.addons;
         let is_on = match level {
             "$SYS" => config.section().is_some_and(SysTopicsSettings::is_enabled),
@@ -75,37 +70,20 @@ impl NodeControl for Control {
         !is_on
     }
 
-    fn run(&self, command: ClusterCommand) -> BoxFuture<'static, Result<CommandResponse, String>> {
-        let command = match command {
-            ClusterCommand::Drain => Command::Drain,
-            ClusterCommand::Undrain => Command::Undrain,
-            ClusterCommand::Rebalance => Command::Rebalance,
-            ClusterCommand::Leave => Command::Leave,
-            ClusterCommand::Forget { member } => Command::Forget { node: member },
-            ClusterCommand::TransferLeadership { to, group } => {
-                Command::TransferLeadership { to, group }
-            }
-            ClusterCommand::AcceptLoss => Command::AcceptLoss,
-        };
+    fn run(
+        &self,
+        command: ClusterCommand,
+        progress: Progress,
+    ) -> BoxFuture<'static, Result<String, String>> {
         let admin = Arc::clone(&self.admin);
-        Box::pin(async move {
-            let (answer, progress) = handler::run_collecting(admin.as_ref(), command).await;
-            let message = match answer? {
-                Answer::Text(text) => text,
-                Answer::Status(_) => String::new(),
-            };
-            Ok(CommandResponse { message, progress })
-        })
+        Box::pin(async move { admin.run(command, progress).await })
     }
 
     fn diagnostics(&self) -> Vec<(String, String)> {
-        let status = serde_json::to_string_pretty(&self.status()).unwrap_or_default();
-        let warnings: Vec<String> = self
-            .config
-            .iter()
-            .flat_map(|config| &config.loaded.warnings)
-            .map(ToString::to_string)
-            .collect();
+        let status = self.status().completed(&self.node);
+        let status = serde_json::to_string_pretty(&status).unwrap_or_default();
+        let warnings = self.config.loaded.warnings.iter();
+        let warnings: Vec<String> = warnings.map(ToString::to_string).collect();
         let system = SYSTEM_FILES.map(|path| {
             format!(
                 "# {path}\n{}",
@@ -114,17 +92,13 @@ impl NodeControl for Control {
         });
         let files = [
             ("status.json", status),
-            ("metrics.txt", self.metrics.scrape(self.sampler.as_ref())),
+            (
+                "metrics.txt",
+                self.node.metrics.scrape(self.sampler.as_ref()),
+            ),
             (
                 "settings.txt",
-                format!(
-                    "{}\n{}",
-                    self.config
-                        .as_deref()
-                        .map(Config::render)
-                        .unwrap_or_default(),
-                    warnings.join("\n")
-                ),
+                format!("{}\n{}", self.config.render(), warnings.join("\n")),
             ),
             ("system.txt", system.join("\n")),
         ];
