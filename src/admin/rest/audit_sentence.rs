@@ -388,6 +388,7 @@ mod tests {
             path: path.to_owned(),
             status: Some(status),
             detail: detail.map(str::to_owned),
+            sub: None,
         };
         of(&entry).join("`")
     }

@@ -8,7 +8,7 @@ use troupemq_telemetry::{RateLimited, warn_limited};
 use super::peers::Request;
 use super::{Admin, blocking, files};
 use crate::rest::ApiError;
-use crate::rest::model::{AuditRecord, Page, escape_json};
+use crate::rest::model::{AuditEntry, Page, escape_json};
 
 pub(super) const FILE_BYTES_MAX: u64 = 8 * 1024 * 1024;
 /// The number of rotated files.
@@ -20,7 +20,7 @@ static CANNOT_WRITE: RateLimited = RateLimited::new(Duration::from_secs(60));
 
 impl Admin {
     /// Appends to this node's file. If that fails, the entry goes to the broker's log.
-    pub(crate) fn audit(&self, entry: &AuditRecord) {
+    pub(crate) fn audit(&self, entry: &AuditEntry) {
         if !self.settings.audit_log {
             return;
         }
@@ -32,18 +32,18 @@ impl Admin {
     }
 
     /// The latest entries of all nodes, newest first.
-    pub(crate) async fn audit_records(&self, limit: usize) -> Page<AuditRecord> {
+    pub(crate) async fn audit_log(&self, limit: usize) -> Page<AuditEntry> {
         let mut page = self
-            .ask_all::<Vec<AuditRecord>>(&Request::AuditLog(limit))
+            .ask_all::<Vec<AuditEntry>>(&Request::AuditLog(limit))
             .await
             .into_page(|entries| entries);
         page.items
-            .sort_by_key(|record| std::cmp::Reverse(record.entry.time));
+            .sort_by_key(|entry| std::cmp::Reverse(entry.time));
         page.items.truncate(limit);
         page
     }
 
-    pub(super) async fn local_audit_log(&self, limit: usize) -> Result<Vec<AuditRecord>, ApiError> {
+    pub(super) async fn local_audit_log(&self, limit: usize) -> Result<Vec<AuditEntry>, ApiError> {
         let path = self.audit.lock().path();
         let text = blocking(move || files::tail(&path, READ_BYTES_MAX))
             .await?

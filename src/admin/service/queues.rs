@@ -16,7 +16,7 @@ use super::peers::{Request, TIMEOUT};
 use super::scan::{CHUNK_MAX, PAGE_BYTES_MAX, Scan};
 use super::{Admin, Cursor, Listing, blocking};
 use crate::rest::ApiError;
-use crate::rest::model::{ListedQueue, MessageView, Page, QueueItem, QueueKind, Timestamp};
+use crate::rest::model::{MessageView, Page, QueueItem, QueueKind, Timestamp};
 
 /// The entries that one command of a purge removes.
 const PURGE_BATCH: usize = 1024;
@@ -269,7 +269,7 @@ impl Admin {
     }
 
     /// Adds the ends of the queues' grace periods.
-    pub fn with_grace_ends(&self, page: Page<QueueItem>) -> Page<ListedQueue> {
+    pub fn with_grace_ends(&self, mut page: Page<QueueItem>) -> Page<QueueItem> {
         let end_of = |queue: &QueueItem| {
             let owner = match queue.kind {
                 QueueKind::Session => replica::QueueOwner::Session(queue.owner.as_str().into()),
@@ -280,15 +280,10 @@ impl Admin {
             };
             self.grace_end(&owner)
         };
-        let listed = |queue| ListedQueue {
-            grace_ends_at: end_of(&queue),
-            queue,
-        };
-        Page {
-            items: page.items.into_iter().map(listed).collect(),
-            links: page.links,
-            missing_nodes: page.missing_nodes,
+        for queue in &mut page.items {
+            queue.grace_ends_at = end_of(queue);
         }
+        page
     }
 
     pub(super) fn fullest_local_queues(&self, limit: usize) -> Vec<QueueItem> {
@@ -307,6 +302,7 @@ impl Admin {
                 bytes: queue.bytes as u64,
                 percent: queue.percent as u64,
                 node: Some(self.name.clone()),
+                grace_ends_at: None,
             })
             .collect();
         keep_fullest(&mut items, limit);
@@ -396,6 +392,7 @@ pub(super) fn stored(
         bytes,
         percent,
         node: None,
+        grace_ends_at: None,
     })
 }
 

@@ -18,7 +18,7 @@ use super::caller::Credential;
 use super::oidc::CALLBACK;
 use super::{Access, Caller, cookie, origin};
 use crate::rest::ApiError;
-use crate::rest::model::{AuditEntry, AuditRecord, Timestamp};
+use crate::rest::model::{AuditEntry, Timestamp};
 
 const LOGIN: &str = "/api/v1/auth/login";
 /// The paths that the login button needs before the browser goes to the provider.
@@ -255,10 +255,8 @@ impl Drop for Audit {
             return;
         };
         self.entry.detail = (!note.is_empty()).then(|| cut(&note));
-        self.access.admin.audit(&AuditRecord {
-            entry: self.entry.clone(),
-            sub: self.caller.sub.clone(),
-        });
+        self.entry.sub.clone_from(&self.caller.sub);
+        self.access.admin.audit(&self.entry);
     }
 }
 
@@ -277,6 +275,7 @@ impl Access {
                 .map_or("", |path| path.as_str())),
             status: None,
             detail: None,
+            sub: None,
         }
     }
 }

@@ -265,13 +265,10 @@ impl Access {
         let Some(user) = user.filter(|_| is_right) else {
             // An unknown name may be a password in the wrong field.
             let entry = self.audit_entry(request, user.map_or("(unknown)", |user| &user.name));
-            self.admin.audit(
-                &AuditEntry {
-                    status: Some(401),
-                    ..entry
-                }
-                .into(),
-            );
+            self.admin.audit(&AuditEntry {
+                status: Some(401),
+                ..entry
+            });
             return Err(wrong_password());
         };
         self.throttle.lock().uncount(address, name);
@@ -293,13 +290,10 @@ impl Access {
         request: &HttpRequest,
     ) -> Result<(Caller, String, Timestamp), ApiError> {
         let user = self.check_password(name, password, request).await?;
-        self.admin.audit(
-            &AuditEntry {
-                status: Some(200),
-                ..self.audit_entry(request, name)
-            }
-            .into(),
-        );
+        self.admin.audit(&AuditEntry {
+            status: Some(200),
+            ..self.audit_entry(request, name)
+        });
         let (token, expires_at) = self
             .start_login(user.name, password_bytes(&user.password), LOGIN_LIFETIME_S)
             .await;

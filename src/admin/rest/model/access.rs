@@ -55,29 +55,16 @@ pub struct AuditEntry {
     pub status: Option<u16>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub detail: Option<String>,
-}
-
-/// An entry of the audit log.
-#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
-pub struct AuditRecord {
-    #[serde(flatten)]
-    pub entry: AuditEntry,
     /// The user's identifier at the provider of single sign-on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sub: Option<String>,
-}
-
-impl From<AuditEntry> for AuditRecord {
-    fn from(entry: AuditEntry) -> Self {
-        Self { entry, sub: None }
-    }
 }
 
 /// An entry of the audit log, with its description.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct AuditItem {
     #[serde(flatten)]
-    pub record: AuditRecord,
+    pub entry: AuditEntry,
     /// What the user did, in parts. Those at odd positions are names.
     pub action: Vec<String>,
 }

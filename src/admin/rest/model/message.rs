@@ -169,14 +169,6 @@ pub struct QueueItem {
     /// The node that holds an in-memory queue.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub node: Option<String>,
-}
-
-/// A queue, with the end of its grace period.
-#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
-#[serde(rename_all = "camelCase")]
-pub struct ListedQueue {
-    #[serde(flatten)]
-    pub queue: QueueItem,
     /// Present while the queue has reached its limit, and takes messages only because of its grace period.
     /// From this time it drops or refuses them, unless its subscriber catches up.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -34,33 +34,18 @@ pub trait ChannelAdmin: Send + Sync + 'static {
     fn show<'a>(&'a self, kind: ChannelType, name: &'a str) -> Pending<'a, Channel>;
     fn create<'a>(&'a self, kind: ChannelType, name: &'a str) -> Pending<'a, ()>;
     fn delete<'a>(&'a self, kind: ChannelType, name: &'a str) -> Pending<'a, ()>;
-    /// The oldest messages of a queue or a store.
+    /// The oldest messages of a queue or a store, from the sequence `first` on.
     fn peek<'a>(
         &'a self,
         kind: ChannelType,
         name: &'a str,
+        first: u64,
         max: usize,
         payload_bytes_max: usize,
     ) -> Pending<'a, Vec<ChannelMessage>>;
-    /// Like `peek`, from the sequence `first` on.
-    fn peek_from<'a>(
-        &'a self,
-        kind: ChannelType,
-        name: &'a str,
-        first: u64,
-        (max, payload_bytes_max): (usize, usize),
-    ) -> Pending<'a, Vec<ChannelMessage>> {
-        if first == 0 {
-            self.peek(kind, name, max, payload_bytes_max)
-        } else {
-            Box::pin(async { Ok(Vec::new()) })
-        }
-    }
     /// Moves a queue's messages to the queue `to`, or else each to the one that it came from.
     /// Returns their number.
-    fn send_back<'a>(&'a self, _name: &'a str, _to: Option<&'a str>) -> Pending<'a, usize> {
-        Box::pin(async { Err(ApiError::not_active()) })
-    }
+    fn send_back<'a>(&'a self, name: &'a str, to: Option<&'a str>) -> Pending<'a, usize>;
     /// Empties a queue, and returns the number of messages.
     fn purge<'a>(&'a self, name: &'a str) -> Pending<'a, usize>;
 }
@@ -237,12 +222,12 @@ async fn peek_channel(
     let limit = query.0.get()?;
     let first = Cursor::number(query.1.get()?.as_ref())?;
     let items = channels
-        .peek_from(path.kind, &path.name, first, (limit, query.2.get()?))
+        .peek(path.kind, &path.name, first, limit, query.2.get()?)
         .await?;
     // A page may also end at a limit in bytes, so only a look beyond it tells whether more follow.
     let next = match items.last().map(|last| last.sequence + 1) {
         Some(next) => channels
-            .peek_from(path.kind, &path.name, next, (1, 0))
+            .peek(path.kind, &path.name, next, 1, 0)
             .await?
             .first()
             .map(|_| Cursor::after_number(next)),

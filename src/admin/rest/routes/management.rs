@@ -101,12 +101,12 @@ async fn list_audit_entries(
         items,
         links,
         missing_nodes,
-    } = admin.audit_records(limit.get()?).await;
+    } = admin.audit_log(limit.get()?).await;
     let items = items
         .into_iter()
-        .map(|record| AuditItem {
-            action: audit_sentence::of(&record.entry),
-            record,
+        .map(|entry| AuditItem {
+            action: audit_sentence::of(&entry),
+            entry,
         })
         .collect();
     Ok(Json(Page {

@@ -7,7 +7,7 @@ use troupemq_mqtt::GroupId;
 use super::paging::{After, Limit, Preview, page};
 use super::{Answer, module};
 use crate::rest::model::{
-    ListedQueue, MessageView, Page, Removed, SharedSubscription, SharedSubscriptionResponse,
+    MessageView, Page, QueueItem, Removed, SharedSubscription, SharedSubscriptionResponse,
 };
 use crate::rest::{AdminSocket, ApiError, Caller, Module, Params};
 use crate::service::{Admin, QueueOwner, group_id};
@@ -25,13 +25,13 @@ pub(super) fn routes() -> Module {
 }
 
 /// List the fullest queues
-#[utoipa::path(tag = "Queues", params(Limit), responses((status = 200, description = "Fullest first.", body = Page<ListedQueue>)))]
+#[utoipa::path(tag = "Queues", params(Limit), responses((status = 200, description = "Fullest first.", body = Page<QueueItem>)))]
 #[get("/api/v1/mqtt/queues")]
 async fn list_queues(
     request: HttpRequest,
     admin: Data<Admin>,
     limit: Params<Limit>,
-) -> Answer<Page<ListedQueue>> {
+) -> Answer<Page<QueueItem>> {
     let limit = limit.get()?;
     // `troupemq queues` also works on a node that reaches no majority.
     let page = if request.app_data::<AdminSocket>().is_some() {

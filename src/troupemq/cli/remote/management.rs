@@ -135,7 +135,7 @@ pub(super) fn audit(arguments: &AuditArgs) -> Result<(), Error> {
         None,
     )?;
     let row = |item: AuditItem| {
-        let it = item.record.entry;
+        let it = item.entry;
         let text = if arguments.sentences {
             item.action.concat()
         } else {

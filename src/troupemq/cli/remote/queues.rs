@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use clap::Args;
-use troupemq_http::rest::model::{ListedQueue, QueueItem};
+use troupemq_http::rest::model::QueueItem;
 
 use super::api::{ApiArgs, parse};
 use super::target::{DataDirectory, Target, url_or_data};
@@ -54,8 +54,8 @@ fn list(arguments: &QueuesArgs) -> Result<(), Error> {
     })
 }
 
-fn describe(queues: &[ListedQueue]) -> String {
-    let line = |listed: &ListedQueue| {
+fn describe(queues: &[QueueItem]) -> String {
+    let line = |listed: &QueueItem| {
         let QueueItem {
             owner,
             messages,
@@ -64,7 +64,7 @@ fn describe(queues: &[ListedQueue]) -> String {
             percent,
             node,
             ..
-        } = &listed.queue;
+        } = listed;
         let grace = listed.grace_ends_at.map_or_else(String::new, |end| {
             format!(
                 "  (grace period; drops messages from {})",
@@ -93,7 +93,7 @@ mod tests {
 
     #[test]
     fn a_stored_queue_shows_its_size_if_that_is_nearer_to_its_limit() {
-        let queue = |owner: &str, percent: u64| -> ListedQueue {
+        let queue = |owner: &str, percent: u64| -> QueueItem {
             let json = serde_json::json!({
                 "owner": owner, "kind": "SESSION", "messages": 3, "maxMessages": 10, "bytes": 900, "percent": percent,
             });

@@ -26,7 +26,7 @@ use super::caller::Credential;
 use super::guard::{client_ip, cut};
 use super::{Access, Caller};
 use crate::rest::ApiError;
-use crate::rest::model::{AuditEntry, AuditRecord, Timestamp};
+use crate::rest::model::{AuditEntry, Timestamp};
 use identity::Person;
 
 /// The requests to an OpenID Connect provider.
@@ -190,15 +190,12 @@ impl Access {
     ) {
         let entry = self.audit_entry(request, person.map_or("(unknown)", |person| &person.name));
         // The query is left out, because it may hold a code.
-        let entry = AuditEntry {
+        self.admin.audit(&AuditEntry {
             path: cut(request.path()),
             status: Some(status.as_u16()),
             detail,
-            ..entry
-        };
-        self.admin.audit(&AuditRecord {
-            entry,
             sub: person.and_then(|person| person.sub.clone()),
+            ..entry
         });
     }
 }

@@ -80,18 +80,9 @@ impl ChannelAdmin for KubeMq {
         &'a self,
         kind: ChannelType,
         name: &'a str,
+        first: u64,
         max: usize,
         bytes_max: usize,
-    ) -> Pending<'a, Vec<ChannelMessage>> {
-        self.peek_from(kind, name, 0, (max, bytes_max))
-    }
-
-    fn peek_from<'a>(
-        &'a self,
-        kind: ChannelType,
-        name: &'a str,
-        first: u64,
-        (max, bytes_max): (usize, usize),
     ) -> Pending<'a, Vec<ChannelMessage>> {
         Box::pin(async move {
             self.show(kind, name).await?;
