@@ -28,9 +28,9 @@ use troupemq_session::{self as session, auth};
 use troupemq_storage as storage;
 use troupemq_telemetry as telemetry;
 
-pub mod admin;
 pub mod broker;
 pub mod cli;
+mod socket;
 
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;

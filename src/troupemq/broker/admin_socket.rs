@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use troupemq_http::rest::{LocalApi, LocalServer};
 
-use crate::admin::socket;
+use crate::socket;
 
 /// How long a stopping node waits for pending responses.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(2);

@@ -13,7 +13,7 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio::time::timeout;
 
 use super::{Error, NodeArgs, say};
-use crate::admin::socket;
+use crate::socket;
 
 /// Two levels down, so that `troupemq cluster` does not suggest it as a node's data directory.
 const FOLDER: &str = "generated/control";

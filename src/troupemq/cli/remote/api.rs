@@ -14,8 +14,8 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::{Error, socket_error};
-use crate::admin::socket;
 use crate::cli::{hide_typing, write_line};
+use crate::socket;
 
 const DEFAULT_URL: &str = "http://127.0.0.1:8888";
 const DEFAULT_ADDRESS: (Ipv4Addr, u16) = (Ipv4Addr::LOCALHOST, 8888);

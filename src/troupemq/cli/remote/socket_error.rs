@@ -5,7 +5,7 @@ use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
-use crate::admin::socket::FILE_NAME;
+use crate::socket::FILE_NAME;
 
 pub(super) fn describe(data: &Path, error: &io::Error) -> String {
     let socket = data.join(FILE_NAME);
@@ -53,7 +53,7 @@ fn other_nodes(data: &Path) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::admin::socket;
+    use crate::socket;
 
     #[test]
     fn a_missing_directory_is_told_from_a_stopped_node() {

@@ -1,3 +1,0 @@
-//! The file of the admin socket.
-
-pub(crate) mod socket;
