@@ -1,4 +1,5 @@
-//! The socket file: its location, its permissions, and the removal of a stale one.
+//! The file of the admin socket, and of the socket of `troupemq local`: its location, its
+//! permissions, and the removal of a stale one.
 
 use std::fs::{self, File, Permissions};
 use std::io;
