@@ -569,7 +569,7 @@ async fn a_refusal_without_a_verdict_is_also_counted_and_logged() {
 }
 
 #[tokio::test]
-async fn before_connack_nothing_but_auth_is_processed_and_not_for_ever() {
+async fn before_connack_only_auth_is_processed_and_the_exchange_times_out() {
     let _permit = acquire(Weight::Node);
     let files = Rbac::new(&users(), ROLES, "");
     let node = start(&files);
@@ -752,7 +752,7 @@ async fn a_node_without_usable_credentials_starts_and_refuses_all_clients_until_
 }
 
 #[tokio::test]
-async fn a_certificate_stands_for_the_user_it_names_on_its_listener_alone() {
+async fn a_certificate_authenticates_its_user_only_on_its_listener() {
     let _permit = acquire(Weight::Node);
     let pki = Pki::new();
     let users = [
@@ -867,7 +867,6 @@ async fn a_certificate_stands_for_the_user_it_names_on_its_listener_alone() {
     );
 }
 
-/// Case 99.
 #[tokio::test]
 async fn repeated_login_failures_throttle_only_the_failing_user() {
     let _permit = acquire(Weight::Node);
@@ -921,7 +920,7 @@ async fn repeated_login_failures_throttle_only_the_failing_user() {
 }
 
 #[tokio::test]
-async fn a_client_that_goes_in_the_middle_of_its_login_leaves_nothing() {
+async fn a_client_that_disconnects_during_its_login_leaves_no_state() {
     let _permit = acquire(Weight::Node);
     let files = Rbac::new(&users(), ROLES, "");
     let node = start(&files);

@@ -498,7 +498,7 @@ async fn queued_messages_are_removed_when_a_new_token_revokes_their_permission()
 }
 
 #[tokio::test]
-async fn a_set_of_keys_that_changes_is_taken_and_one_that_is_broken_is_not() {
+async fn a_changed_key_set_is_reloaded_unless_it_is_invalid() {
     let _permit = acquire(Weight::Node);
     let old = Issuer::new("old");
     let new = Issuer::new("new");

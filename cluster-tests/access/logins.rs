@@ -82,7 +82,6 @@ async fn a_login_that_times_out_in_the_hashing_queue_is_busy_and_not_a_failure()
     );
 }
 
-/// Case 104.
 #[tokio::test]
 async fn a_connected_client_loses_revoked_rights_at_the_reload() {
     let _permit = acquire(Weight::Node);

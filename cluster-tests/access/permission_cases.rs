@@ -40,9 +40,9 @@ fn user(version: ProtocolVersion, name: &str) -> Options {
     Options::of(version, name).username(name).password("secret")
 }
 
-/// Case 101. MQTT 5 section 3.1.3.3.
+/// MQTT 5 section 3.1.3.3.
 #[tokio::test]
-async fn a_will_that_its_client_may_not_publish_is_refused_with_its_connect() {
+async fn a_connect_is_refused_if_its_client_may_not_publish_its_will() {
     let _permit = acquire(Weight::Node);
     let files = files(&["t/#"]);
     let node = start(&files);
@@ -72,9 +72,9 @@ async fn a_will_that_its_client_may_not_publish_is_refused_with_its_connect() {
     watcher.nothing().await;
 }
 
-/// Case 103. MQTT 5 section 4.7: a name without wildcards is one name.
+/// MQTT 5 section 4.7: a name without wildcards is one name.
 #[tokio::test]
-async fn a_permission_for_a_literal_topic_is_for_no_other() {
+async fn a_permission_for_a_literal_topic_covers_no_other_topic() {
     let _permit = acquire(Weight::Node);
     let files = files(&["allowed"]);
     let node = start(&files);
@@ -108,9 +108,9 @@ async fn a_permission_for_a_literal_topic_is_for_no_other() {
     watcher.nothing().await;
 }
 
-/// Case 104: a connected client loses a revoked subscription when the file is reloaded, and an
-/// offline session when it is resumed. Queued messages that matched only such a subscription are
-/// dropped and reported.
+/// A connected client loses a revoked subscription when the file is reloaded, and an offline
+/// session when it is resumed. Queued messages that matched only such a subscription are dropped
+/// and reported.
 #[tokio::test]
 async fn a_resumed_session_loses_subscriptions_that_are_no_longer_authorized() {
     let _permit = acquire(Weight::Node);

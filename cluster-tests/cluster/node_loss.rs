@@ -26,7 +26,6 @@ pub async fn connect_soon(trio: &Trio, node: usize, options: &Options) -> Client
     .await
 }
 
-/// Case 114.
 #[tokio::test]
 async fn clients_of_a_killed_node_are_reported_once_and_resume_elsewhere() {
     let mut trio = Trio::ready(Weight::Cluster);

@@ -273,7 +273,7 @@ fn a_certificate_from_an_untrusted_ca_is_refused_and_all_nodes_warn() {
 
 /// The third node is misconfigured in one way after another, and finally configured correctly.
 #[tokio::test]
-async fn a_node_that_does_not_fit_is_refused_and_both_logs_say_why() {
+async fn a_node_with_mismatched_tls_settings_is_refused_and_both_logs_say_why() {
     let pki = Pki::new();
     let mut trio = trio(&pki);
     for node in &mut trio.nodes[..2] {

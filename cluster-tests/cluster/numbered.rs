@@ -18,7 +18,7 @@ const MESSAGES_MIN: usize = 500;
 /// Unacknowledged messages at a time.
 const WINDOW: usize = 8;
 
-/// Case 11: nodes restart in turn under load.
+/// Nodes restart in turn under load.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn qos_1_publishes_acknowledged_while_nodes_are_killed_all_arrive() {
     let (published, mut received) = numbers_through_kills(QoS::AtLeastOnce).await;

@@ -13,7 +13,7 @@ use crate::harness::{SOON, wait};
 /// Long enough for the serving lease to end.
 const LEASE_OVER: Duration = Duration::from_millis(3_000);
 
-/// Case 16, for a node that is partitioned instead of dead.
+/// The node is partitioned, not dead.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_without_a_majority_acknowledges_nothing_refuses_clients_and_closes_those_it_has() {
     let wired = WiredTrio::ready(Weight::Cluster, |config| {
@@ -100,7 +100,6 @@ async fn a_node_without_a_majority_acknowledges_nothing_refuses_clients_and_clos
     assert_eq!(far.text().await, "back");
 }
 
-/// Case 14, for one pair of nodes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_that_cannot_reach_each_other_serve_on_through_the_third() {
     let wired = WiredTrio::ready(Weight::Cluster, |_| {}).await;

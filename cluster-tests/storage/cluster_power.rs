@@ -128,9 +128,9 @@ async fn agree(addresses: &[std::net::SocketAddr], acknowledged: [(QoS, usize); 
     }
 }
 
-/// Case 7: the power fails on all nodes at once.
+/// The power fails on all nodes at once.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn when_the_power_of_all_nodes_fails_at_once_all_that_was_acknowledged_is_there() {
+async fn acknowledged_data_survives_a_power_failure_of_all_nodes() {
     let mut trio = Trio::new(Weight::Cluster, |_| {});
     let Some(mut disks) = disks(&trio) else {
         return;
@@ -155,8 +155,8 @@ async fn when_the_power_of_all_nodes_fails_at_once_all_that_was_acknowledged_is_
     trio.nodes.iter_mut().for_each(Node::kill);
 }
 
-/// Case 7: two nodes acknowledge while the third is paused. One of the two loses power and the
-/// other stays down, so the messages must come from the disk that lost power.
+/// Two nodes acknowledge while the third is paused. One of the two loses power and the other stays
+/// down, so the messages must come from the disk that lost power.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn messages_acknowledged_by_two_nodes_survive_a_power_failure_of_one() {
     let mut trio = Trio::new(Weight::Cluster, |_| {});

@@ -10,7 +10,7 @@ use crate::harness::kit::{self, BOTH, persistent, publisher, subscriber, texts};
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 
-/// Case 3: a session restored from disk queues messages before its client returns.
+/// A session restored from disk queues messages before its client returns.
 #[tokio::test]
 async fn an_offline_session_takes_messages_after_a_restart() {
     let _permit = acquire(Weight::Node);
@@ -49,7 +49,7 @@ async fn an_offline_session_takes_messages_after_a_restart() {
     }
 }
 
-/// Case 6, time-compressed: consumed, overwritten and expired data is removed from the disk.
+/// Consumed, overwritten and expired data is removed from the disk.
 #[tokio::test]
 async fn consumed_messages_do_not_accumulate_on_disk() {
     const ROUNDS: usize = 6;

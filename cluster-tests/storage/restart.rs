@@ -133,7 +133,7 @@ async fn survives(killed: bool, end: impl Fn(&mut Node)) {
 }
 
 #[tokio::test]
-async fn an_exchange_begun_before_the_kill_ends_after_it() {
+async fn an_unacknowledged_message_is_resent_after_a_kill() {
     let _permit = acquire(Weight::Node);
     let mut node = Node::ready(Config::default());
     let options = Options::v5("unacknowledged").persistent().manual_ack();

@@ -14,7 +14,6 @@ use crate::harness::permit::{Weight, acquire};
 use crate::harness::script::run;
 use crate::harness::{SOON, program, wait};
 
-/// Case 116.
 #[tokio::test]
 async fn connections_that_never_become_clients_are_not_counted_as_clients_and_end_in_time() {
     let _permit = acquire(Weight::Node);
@@ -73,7 +72,6 @@ async fn connections_that_never_become_clients_are_not_counted_as_clients_and_en
     }
 }
 
-/// Case 117, shortened.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn gauges_come_back_after_churn() {
     const WORKERS: usize = 8;
@@ -144,7 +142,7 @@ async fn gauges_come_back_after_churn() {
     assert!(!node.stderr().contains("panicked"), "{}", node.stderr());
 }
 
-/// Case 119: the gauge shows how full a queue is before anything is dropped.
+/// The gauge shows how full a queue is before anything is dropped.
 #[tokio::test]
 async fn the_gauge_of_queued_messages_rises_before_the_first_drop() {
     const LIMIT: usize = 100;

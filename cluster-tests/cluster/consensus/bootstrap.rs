@@ -70,7 +70,7 @@ async fn three_nodes_started_one_by_one_bootstrap_one_cluster() {
     );
 }
 
-/// Case 12: two nodes that each list only the other must not bootstrap two clusters.
+/// Two nodes that each list only the other must not bootstrap two clusters.
 #[test]
 fn nodes_that_do_not_list_themselves_bootstrap_one_cluster() {
     let mut trio = Trio::new(Weight::Cluster, |config| {
@@ -104,7 +104,7 @@ fn a_node_that_cannot_reach_its_own_address_bootstraps_with_the_others() {
 }
 
 #[tokio::test]
-async fn a_minority_refuses_clients_and_serves_again_when_it_is_none() {
+async fn a_minority_refuses_clients_until_a_majority_is_back() {
     let mut trio = Trio::ready(Weight::Cluster);
     let mut old = Client::connect(trio.mqtt(0), &Options::v5("old").persistent()).await;
     old.subscribe("t", QoS::AtLeastOnce).await;

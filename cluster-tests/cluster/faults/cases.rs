@@ -1,4 +1,4 @@
-//! The regression cases of `crate::harness::evidence::cases` that need three nodes and are not covered elsewhere.
+//! Regression tests on three nodes, for faults that other MQTT brokers have had.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -15,9 +15,8 @@ use crate::harness::node::Node;
 use crate::harness::permit::Weight;
 use crate::harness::trio::Trio;
 
-/// Case 2.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_queue_is_had_from_the_others_while_the_node_that_served_it_is_down() {
+async fn other_nodes_serve_a_queue_while_its_clients_node_is_down() {
     let mut trio = Trio::ready(Weight::Cluster);
     let options = Options::v5("subscriber").persistent().manual_ack();
     let mut subscriber = Client::connect(trio.mqtt(1), &options).await;
@@ -70,7 +69,6 @@ async fn a_queue_is_had_from_the_others_while_the_node_that_served_it_is_down() 
     subscriber.nothing().await;
 }
 
-/// Case 9.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_or_three_nodes_that_restart_together_keep_their_data() {
     let mut trio = Trio::ready(Weight::Cluster);
@@ -150,7 +148,6 @@ async fn keeps(trio: &Trio, options: &Options, round: usize) {
     client.disconnect().await;
 }
 
-/// Case 45, with a fifth of the messages.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_queue_keeps_its_order_for_a_client_that_goes_from_node_to_node() {
     const MESSAGES: usize = 400;
@@ -201,8 +198,7 @@ async fn a_queue_keeps_its_order_for_a_client_that_goes_from_node_to_node() {
 mod alone {
     use super::*;
 
-    /// Case 100, scaled down. Each client has a session and three subscriptions, times out after 5
-    /// s and retries at once.
+    /// Each client has a session and three subscriptions, times out after 5 s and retries at once.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_storm_of_clients_that_give_up_and_retry_converges() {
         const CLIENTS: usize = 1_200;

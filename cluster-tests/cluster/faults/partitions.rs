@@ -40,7 +40,7 @@ async fn refuses(trio: &Trio, node: usize, what: &str) {
     wait::until_async(&format!("{what}: clients are refused"), 2 * SOON, refused).await;
 }
 
-/// Case 14. `TROUPEMQ_CUT_ROUNDS` sets the number of rounds.
+/// `TROUPEMQ_CUT_ROUNDS` sets the number of rounds.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_was_cut_off_rejoins() {
     let Some(islands) = tokio::task::block_in_place(|| Islands::ready("cut-node", 1, shape)) else {
@@ -155,9 +155,9 @@ async fn links_cut_between_one_pair_or_in_one_direction_heal() {
     }
 }
 
-/// Case 17. `TROUPEMQ_BLIP_ROUNDS` sets the number of outages.
+/// `TROUPEMQ_BLIP_ROUNDS` sets the number of outages.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn blips_of_all_links_leave_the_same_views_on_all_nodes() {
+async fn all_nodes_agree_again_after_brief_outages_of_all_links() {
     let seed = from_environment("TROUPEMQ_FAULTS_SEED").unwrap_or(3);
     let Some(islands) = tokio::task::block_in_place(|| Islands::ready("blips", seed, shape)) else {
         return;
@@ -262,7 +262,7 @@ async fn same_views(trio: &Trio, round: u64, sessions: &[Options], what: &str) {
 
 /// A slow link only adds latency: no leader changes, and no node is declared dead.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_slow_link_that_loses_packets_changes_nothing_but_time() {
+async fn a_slow_link_that_loses_packets_causes_only_delays() {
     let Some(islands) = tokio::task::block_in_place(|| Islands::ready("slow-link", 4, shape))
     else {
         return;
@@ -319,8 +319,8 @@ async fn a_slow_link_that_loses_packets_changes_nothing_but_time() {
     whole(&islands, "slow link");
 }
 
-/// Case 12: nodes that cannot find each other do not bootstrap, and an empty node joins those that
-/// have data.
+/// Nodes that cannot find each other do not bootstrap, and an empty node joins those that have
+/// data.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn partitioned_nodes_do_not_bootstrap_separate_clusters() {
     let Some(mut islands) = tokio::task::block_in_place(|| Islands::new("founding", 5, shape))
@@ -389,9 +389,8 @@ async fn partitioned_nodes_do_not_bootstrap_separate_clusters() {
     assert_eq!(client.text().await, "queued");
 }
 
-/// Case 16.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_loss_of_a_node_makes_no_other_refuse_and_the_loss_of_two_makes_the_third() {
+async fn nodes_accept_clients_after_the_loss_of_one_and_refuse_them_after_the_loss_of_two() {
     let Some(mut islands) = tokio::task::block_in_place(|| Islands::ready("loss", 6, shape)) else {
         return;
     };

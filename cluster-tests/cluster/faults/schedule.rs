@@ -156,7 +156,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_seed_repeats_its_steps_and_another_has_others() {
+    fn the_steps_are_determined_by_the_seed() {
         let of = |seed| draw_mixed(&mut Random::new(seed), 30);
         assert_eq!(of(1), of(1));
         assert_ne!(of(1), of(2));

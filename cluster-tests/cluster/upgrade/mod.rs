@@ -269,7 +269,7 @@ async fn served(trio: &Trio) {
     keeper.disconnect().await;
 }
 
-/// Case 26: this version opens the data directories that the previous release wrote.
+/// This version opens the data directories that the previous release wrote.
 #[tokio::test]
 async fn directories_of_the_release_before_are_served() {
     fixture_is_served("format-2").await;

@@ -90,9 +90,9 @@ fn a_lone_pod_is_live_but_not_ready_and_waits_for_peers_despite_slow_dns() {
 }
 
 #[test]
-fn a_pod_that_is_to_be_the_only_one_is_ready_at_once() {
+fn the_pod_of_a_one_node_cluster_is_ready_at_once() {
     let Some(pods) = Pods::new(
-        "a_pod_that_is_to_be_the_only_one_is_ready_at_once",
+        "the_pod_of_a_one_node_cluster_is_ready_at_once",
         "only",
         Weight::Node,
     ) else {

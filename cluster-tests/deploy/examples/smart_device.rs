@@ -60,7 +60,7 @@ impl Welcome {
 }
 
 #[tokio::test]
-async fn a_status_for_a_device_that_is_not_activated_yet_leads_to_its_welcome_once_it_is() {
+async fn a_status_for_an_inactive_device_triggers_a_welcome_after_its_activation() {
     let _permit = acquire(Weight::Node);
     let story = Story::start("smart-device");
     let devices = story.by("TCP Listener with TLS").await;

@@ -363,7 +363,7 @@ fn values_that_cannot_work_are_refused_with_a_message_that_helps() {
 
 /// Every value is in the schema, and the schema has no value that `values.yaml` lacks.
 #[test]
-fn values_and_their_schema_name_the_same() {
+fn the_values_and_their_schema_have_the_same_keys() {
     let Some(tools) = tools("values and schema") else {
         return;
     };
@@ -657,7 +657,7 @@ fn secrets_are_drawn_once_and_kept_over_upgrades() {
 }
 
 #[test]
-fn pods_are_not_taken_away_before_they_have_left() {
+fn an_upgrade_to_fewer_replicas_is_refused_without_allow_shrink() {
     let Some(tools) = tools("shrink") else { return };
     let _permit = acquire(Weight::Node);
     let five = installed(

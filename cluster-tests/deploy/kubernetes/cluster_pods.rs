@@ -63,8 +63,8 @@ async fn assert_all_hear_all(trio: &Trio, nodes: &[usize]) {
     }
 }
 
-/// Case 18: a pod that was scaled away returns with its old volume and exchanges messages again. A
-/// node that left the cluster refuses its old volume instead; see
+/// A pod that was scaled away returns with its old volume and exchanges messages again. A node that
+/// left the cluster refuses its old volume instead; see
 /// `cluster::membership::a_node_leaves_and_a_dead_one_is_forgotten`.
 #[tokio::test]
 async fn a_scaled_down_node_rejoins_with_its_old_volume_and_all_nodes_route() {
@@ -83,7 +83,7 @@ async fn a_scaled_down_node_rejoins_with_its_old_volume_and_all_nodes_route() {
     assert_all_hear_all(&trio, &[0, 1, 2]).await;
 }
 
-/// Case 19: SIGTERM does not remove the node from the cluster or drop its sessions.
+/// SIGTERM does not remove the node from the cluster or drop its sessions.
 #[tokio::test]
 async fn sigterm_keeps_the_membership_and_queued_messages() {
     const QUEUED: usize = 100;
@@ -147,9 +147,9 @@ async fn open(port: u16, to: u16) {
     });
 }
 
-/// Case 20: a pod that cannot join must not report ready.
+/// A pod that cannot join must not report ready.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_cannot_join_is_never_ready_and_becomes_so_by_itself_once_it_can() {
+async fn a_node_is_not_ready_until_it_can_join() {
     /// Many times as long as a join takes.
     const BLOCKED: Duration = Duration::from_secs(4);
     let ways = [ports::reserve(), ports::reserve()];
@@ -212,7 +212,7 @@ fn sessions(trio: &Trio) -> f64 {
         .sum()
 }
 
-/// Case 21: a client keeps exactly one session while nodes restart.
+/// A client keeps exactly one session while nodes restart.
 #[tokio::test]
 async fn a_client_that_changes_nodes_while_they_restart_has_one_session_without_a_gap() {
     const EACH: usize = 10;
@@ -264,7 +264,7 @@ async fn a_client_that_changes_nodes_while_they_restart_has_one_session_without_
     assert_eq!(published, 6 * EACH);
 }
 
-/// Case 25: a drain disconnects clients at the configured rate and refuses new ones.
+/// A drain disconnects clients at the configured rate and refuses new ones.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_drain_disconnects_clients_at_its_rate_and_can_be_cancelled() {
     const CLIENTS: usize = 60;

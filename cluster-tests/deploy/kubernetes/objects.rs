@@ -29,7 +29,7 @@ fn on_all(test: &str, check: impl Fn(&Rendered)) {
 /// Rendering validates each object against the strict schemas of the oldest and newest supported
 /// Kubernetes.
 #[test]
-fn every_object_fits_its_schema_and_stands_once() {
+fn every_object_matches_its_schema_and_is_unique() {
     on_all("schemas", |rendered| {
         let names = rendered.manifest.names();
         let once: HashSet<&String> = names.iter().collect();
@@ -309,7 +309,7 @@ fn mounted_volumes_and_referenced_objects_exist() {
 }
 
 #[test]
-fn containers_may_do_no_more_than_they_must() {
+fn containers_have_only_the_privileges_that_they_need() {
     on_all("security", |Rendered { name, manifest, .. }| {
         let spec = &manifest.pod()["spec"];
         let container = manifest.container();
@@ -456,7 +456,7 @@ fn service_port(line: &str) -> Option<u16> {
 }
 
 #[test]
-fn the_program_takes_the_config_xml_of_every_pod() {
+fn the_config_xml_of_every_pod_is_valid() {
     let pki = Pki::new();
     on_all(
         "config check",

@@ -12,8 +12,7 @@ use crate::harness::kit::{
 };
 use crate::harness::permit::{Weight, acquire};
 
-/// Case 121: each namespace appears at most once in a topic, and the chain ends without
-/// subscribers.
+/// Each namespace appears at most once in a topic, and the chain ends without subscribers.
 #[tokio::test]
 async fn messages_on_add_on_topics_do_not_loop() {
     const QUEUE: usize = 10;

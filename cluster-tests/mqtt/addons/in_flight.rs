@@ -18,7 +18,7 @@ const EXPIRED: &str = "com_hivemq_messages_expired_messages";
 /// A QoS 1 message is reported once its client disconnects. A QoS 2 exchange that has begun is
 /// completed [MQTT-4.3.3-7].
 #[tokio::test]
-async fn a_message_in_flight_expires_where_it_is_not_acknowledged_before_its_client_goes() {
+async fn a_message_in_flight_expires_if_its_client_disconnects_without_acknowledging_it() {
     let _permit = acquire(Weight::Node);
     let node = Node::ready(Config::default());
     let mut told = live_subscriber(&node, "told", &["$expired/t"]).await;

@@ -195,7 +195,7 @@ async fn lifecycle_events_follow_the_configured_identifier_and_triggers() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_empty_list_of_triggers_refuses_the_start_also_of_an_add_on_that_is_off() {
+async fn an_empty_list_of_triggers_prevents_the_start_even_if_the_add_on_is_off() {
     let _permit = acquire(Weight::Node);
     for addons in [false, true] {
         let mut node = Node::new(Config {

@@ -9,8 +9,8 @@ use crate::harness::kit::{self, subscriber, wait_metric};
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 
-/// Case 114: every kind of disconnect on a single node, except admin commands. `cluster::node_loss`
-/// covers the loss of a node.
+/// Every kind of disconnect on a single node, except admin commands. `cluster::node_loss` covers
+/// the loss of a node.
 #[tokio::test]
 async fn each_end_has_one_event_with_a_reason_of_its_own() {
     let _permit = acquire(Weight::Node);
@@ -73,10 +73,10 @@ async fn each_end_has_one_event_with_a_reason_of_its_own() {
     watcher.nothing().await;
 }
 
-/// Case 115: a disconnect produces one event. The end of the session produces none, however it
-/// ends, and removes the subscriptions.
+/// A disconnect produces one event. The end of the session produces none, however it ends, and
+/// removes the subscriptions.
 #[tokio::test]
-async fn the_end_of_a_session_adds_no_event_and_takes_its_subscriptions() {
+async fn the_end_of_a_session_publishes_no_event_and_removes_its_subscriptions() {
     const FILTERS: [&str; 5] = ["a", "b/+", "c/#", "$share/g/d", "e"];
     let _permit = acquire(Weight::Node);
     let node = Node::ready(Config::default());

@@ -17,7 +17,7 @@ async fn leaves(node: &Node, options: &Options, filter: &str) {
 }
 
 #[tokio::test]
-async fn messages_of_a_session_that_ends_are_not_reported_though_they_would_expire_then() {
+async fn messages_that_expire_when_their_session_ends_are_not_reported() {
     let _permit = acquire(Weight::Node);
     let node = Node::ready(Config::default());
     let mut told = live_subscriber(&node, "told", &["$expired/#", "$dropped/#", "$dead/t"]).await;

@@ -45,7 +45,7 @@ async fn connack_announces_the_unavailable_features() {
 
 /// [MQTT-3.2.2-10]
 #[tokio::test]
-async fn every_requested_qos_is_taken_where_the_maximum_is_lower() {
+async fn a_subscription_above_the_maximum_qos_is_granted_the_maximum() {
     let _permit = acquire(Weight::Node);
     let node = Node::ready(config());
     for options in [Options::v5("five"), Options::v3("three")] {
@@ -71,7 +71,7 @@ async fn every_requested_qos_is_taken_where_the_maximum_is_lower() {
 /// [MQTT-3.8.3-2] of MQTT 3.1.1: the subscription is refused. The connection is closed too, as in
 /// HiveMQ.
 #[tokio::test]
-async fn wildcard_filters_are_refused_where_there_are_none() {
+async fn wildcard_filters_are_refused_if_wildcards_are_disabled() {
     let _permit = acquire(Weight::Node);
     let node = Node::ready(config());
     let mut publisher = Client::connect(node.mqtt(), &Options::v5("publisher")).await;

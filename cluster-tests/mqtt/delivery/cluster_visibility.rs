@@ -43,7 +43,7 @@ async fn one_on_each(trio: &Trio, name: &str) -> Vec<Client> {
 mod alone {
     use super::*;
 
-    /// Case 75: a PUBLISH on another node matches after SUBACK, and does not match after UNSUBACK.
+    /// A PUBLISH on another node matches after SUBACK, and does not match after UNSUBACK.
     #[tokio::test]
     async fn a_publish_on_any_node_matches_after_suback_and_not_after_unsuback() {
         let trio = quiet_trio(Weight::Whole);
@@ -116,7 +116,6 @@ mod alone {
         );
     }
 
-    /// Case 53.
     #[tokio::test]
     async fn a_retained_message_is_found_on_every_node_from_its_puback_on() {
         let trio = quiet_trio(Weight::Whole);
@@ -180,7 +179,6 @@ async fn retained(subscriber: &mut Client, topic: &str) -> Option<String> {
     Some(String::from_utf8_lossy(&message.payload).into_owned())
 }
 
-/// Case 53.
 #[tokio::test]
 async fn a_node_that_just_came_back_knows_the_newest_retained_message() {
     let mut trio = quiet_trio(Weight::Cluster);
@@ -384,7 +382,7 @@ async fn messages_acknowledged_before_a_reconnect_are_not_resent() {
 /// A DISCONNECT on one node, directly followed by a CONNECT on another, causes no takeover and no
 /// will.
 #[tokio::test]
-async fn a_disconnect_counts_before_the_connect_that_follows_it_elsewhere() {
+async fn a_disconnect_is_applied_before_a_later_connect_on_another_node() {
     let trio = quiet_trio(Weight::Cluster);
     let mut watcher = Client::connect(trio.mqtt(1), &Options::v5("watcher")).await;
     watcher.subscribe("will", QoS::AtLeastOnce).await;

@@ -85,7 +85,6 @@ impl Phase {
     }
 }
 
-/// Case 36.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn qos_2_is_exactly_once_in_every_phase_under_every_fault() {
     let trio = Trio::ready(Weight::Cluster);

@@ -8,8 +8,8 @@ use crate::harness::kit::{before_marker, publisher};
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 
-/// Case 80: one copy with the highest QoS, live and queued; the retained message once for each
-/// SUBSCRIBE of a filter [MQTT-3.8.4-4].
+/// One copy with the highest QoS, live and queued; the retained message once for each SUBSCRIBE of
+/// a filter [MQTT-3.8.4-4].
 #[tokio::test]
 async fn overlapping_filters_give_one_copy_in_every_version_live_and_queued() {
     const FILTERS: [(&str, QoS); 3] = [

@@ -12,8 +12,7 @@ use crate::harness::client::{Client, Options, publish};
 use crate::harness::kit::{node_with, queue_of};
 use crate::harness::permit::{Weight, acquire};
 
-/// Case 112, shortened: many different subscribers each receive exactly the bytes that were
-/// published.
+/// Many different subscribers each receive exactly the bytes that were published.
 #[tokio::test]
 async fn fan_out_to_different_subscribers_mixes_up_no_bytes() {
     const SUBSCRIBERS: usize = 36;

@@ -659,9 +659,8 @@ async fn retain_handling_knows_which_subscriptions_are_new() {
     }
 }
 
-/// Cases 76 and 77.
 #[tokio::test]
-async fn identifiers_are_those_of_the_last_subscribe_and_of_shared_subscriptions() {
+async fn copies_carry_the_latest_subscription_identifier_also_for_shared_subscriptions() {
     let _permit = acquire(Weight::Node);
     let mut node = Node::ready(Config::default());
     let mut publisher = Client::connect(node.mqtt(), &Options::v5("publisher")).await;
@@ -718,7 +717,7 @@ async fn identifiers_are_those_of_the_last_subscribe_and_of_shared_subscriptions
     }
 }
 
-/// Case 80: one copy of a live or queued message, and one retained copy per subscription.
+/// One copy of a live or queued message, and one retained copy per subscription.
 #[tokio::test]
 async fn overlapping_subscriptions_of_mqtt_3_make_one_copy_live_and_queued() {
     let _permit = acquire(Weight::Node);

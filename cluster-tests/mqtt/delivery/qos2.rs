@@ -15,9 +15,9 @@ use crate::harness::kit::{
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 
-/// Case 33: [MQTT-4.3.3-7] holds for replicated and in-memory queues.
+/// [MQTT-4.3.3-7] holds for replicated and in-memory queues.
 #[tokio::test]
-async fn expiry_does_not_touch_an_exchange_that_has_begun() {
+async fn expiry_does_not_abort_a_qos_2_exchange_in_progress() {
     let _permit = acquire(Weight::Node);
     let node = Node::ready(Config::default());
     let mut clock = BrokerClock::new(node.mqtt()).await;
@@ -49,9 +49,8 @@ async fn expiry_does_not_touch_an_exchange_that_has_begun() {
     }
 }
 
-/// Case 38.
 #[tokio::test]
-async fn above_the_receive_maximum_a_publisher_is_disconnected_and_within_it_served() {
+async fn a_publisher_is_disconnected_only_above_the_receive_maximum() {
     let _permit = acquire(Weight::Node);
     let node = Node::ready(Config::default());
     for options in [Options::v5("volatile"), Options::v5("kept").persistent()] {
@@ -86,7 +85,7 @@ async fn above_the_receive_maximum_a_publisher_is_disconnected_and_within_it_ser
     }
 }
 
-/// Case 39, shortened. The Packet Identifiers wrap around at 65,535.
+/// The Packet Identifiers wrap around at 65,535.
 #[tokio::test]
 async fn an_identifier_is_free_as_soon_as_its_exchange_is_complete() {
     const OVERLAPPING: usize = 4;
@@ -143,7 +142,6 @@ async fn an_identifier_is_free_as_soon_as_its_exchange_is_complete() {
     }
 }
 
-/// Case 40.
 #[tokio::test]
 async fn no_message_of_overlapping_exchanges_is_lost_and_each_topic_keeps_its_order() {
     const ROUNDS: usize = 150;

@@ -8,9 +8,9 @@ use crate::harness::kit::{before_marker, publisher, subscribe_as};
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 
-/// Case 76: [MQTT-3.8.4-3].
+/// [MQTT-3.8.4-3].
 #[tokio::test]
-async fn a_subscription_made_again_has_the_identifier_of_the_last_subscribe() {
+async fn a_repeated_subscribe_replaces_the_subscription_identifier() {
     let _permit = acquire(Weight::Node);
     let node = Node::ready(Config::default());
     let mut publisher = publisher(node.mqtt()).await;
@@ -49,9 +49,9 @@ async fn a_subscription_made_again_has_the_identifier_of_the_last_subscribe() {
     }
 }
 
-/// Case 77: live, queued, resumed and retained copies.
+/// Live, queued, resumed and retained copies.
 #[tokio::test]
-async fn each_copy_has_the_identifier_of_its_subscription_and_none_where_there_is_none() {
+async fn each_copy_has_the_identifier_of_its_subscription_if_that_has_one() {
     let _permit = acquire(Weight::Node);
     let mut node = Node::ready(Config::default());
     let options = Options::v5("kept").persistent().manual_ack();

@@ -10,7 +10,7 @@ use crate::harness::kit::{
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 
-/// Case 47: [MQTT-3.3.2-6] for retained and queued messages, also across a restart.
+/// [MQTT-3.3.2-6] for retained and queued messages, also across a restart.
 #[tokio::test]
 async fn the_expiry_interval_counts_down_while_a_message_is_stored() {
     let _permit = acquire(Weight::Node);
@@ -57,7 +57,6 @@ async fn the_expiry_interval_counts_down_while_a_message_is_stored() {
     assert!((1..=118).contains(&left), "queued: {left} s left of 120");
 }
 
-/// Case 48.
 #[tokio::test]
 async fn a_retained_message_that_has_expired_is_gone() {
     let _permit = acquire(Weight::Node);
@@ -89,7 +88,7 @@ async fn a_retained_message_that_has_expired_is_gone() {
     assert_eq!(&*watcher.message().await.topic, "$expired/clock");
 }
 
-/// Case 50, for replicated and in-memory queues.
+/// For replicated and in-memory queues.
 #[tokio::test]
 async fn a_message_that_expires_behind_a_full_window_is_never_delivered() {
     let _permit = acquire(Weight::Node);

@@ -16,9 +16,9 @@ fn receive_maximum(options: Options, maximum: u16) -> Options {
     options.with(|connect| connect.properties.receive_maximum = Some(maximum))
 }
 
-/// Case 41: the send quota is reset for each connection [MQTT-4.9.0-1].
+/// The send quota is reset for each connection [MQTT-4.9.0-1].
 #[tokio::test]
-async fn the_send_quota_is_that_of_this_connection() {
+async fn the_send_quota_is_reset_for_each_connection() {
     let _permit = acquire(Weight::Node);
     let node = Node::ready(Config::default());
     for qos in [QoS::AtLeastOnce, QoS::ExactlyOnce] {
@@ -82,7 +82,6 @@ async fn acknowledge(client: &mut Client, message: &Publish) {
     client.step(SOON).await.expect("PUBREL");
 }
 
-/// Case 42, with a smaller backlog.
 #[tokio::test]
 async fn a_slow_backlog_keeps_its_window_and_does_not_hold_up_others() {
     const BACKLOG: usize = 1000;
@@ -194,7 +193,7 @@ async fn a_held_puback_does_not_stall_a_client_with_nagles_algorithm() {
     );
 }
 
-/// Case 43, with fewer messages, for replicated and in-memory queues.
+/// For replicated and in-memory queues.
 #[tokio::test]
 async fn a_client_that_never_acknowledges_has_a_bounded_queue_and_its_drops_are_reported() {
     const QUEUE: usize = 100;

@@ -16,7 +16,7 @@ use crate::mqtt::transports::{self, KINDS};
 const NOT_WRITABLE: &str = "com_hivemq_mqtt_connection_not_writable_current";
 
 #[tokio::test]
-async fn a_device_is_heard_during_its_download_at_each_qos_and_on_each_transport() {
+async fn a_device_is_read_during_its_download_at_each_qos_and_on_each_transport() {
     let _permit = acquire(Weight::Node);
     let pki = Pki::new();
     let mut config = transports::config(&pki, "NONE", SOON);

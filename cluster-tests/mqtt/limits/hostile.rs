@@ -252,7 +252,7 @@ async fn subscribers_that_never_read_are_bounded_and_end_with_their_keep_alive()
                     publisher.ping().await;
                 }
                 publisher.disconnect().await;
-                // The socket ends with the session (case 93).
+                // The socket ends with the session.
                 assert!(is_closed(&mut deaf).await, "{kind} {qos:?}: still open");
             };
             Box::pin(while_others_are_served(&node, 96 * MIB, attack)).await;
@@ -429,7 +429,7 @@ async fn garbage_behind_a_connect_ends_its_own_connection() {
 }
 
 #[tokio::test]
-async fn as_many_subscriptions_in_a_packet_as_there_are_identifiers_are_granted() {
+async fn a_subscribe_with_very_many_filters_is_granted() {
     const FILTERS: usize = 65_535;
     let _permit = acquire(Weight::Node);
     let node = Node::ready(Config::default());
@@ -540,9 +540,8 @@ async fn abandon(broker: SocketAddr, options: &Options) {
     }
 }
 
-/// Case 116.
 #[tokio::test]
-async fn connections_that_never_connect_are_in_no_count() {
+async fn connections_without_a_connect_are_not_counted_as_clients() {
     const CLIENTS: usize = 10;
     const OFFLINE: usize = 5;
     let _permit = acquire(Weight::Node);

@@ -44,9 +44,8 @@ async fn serves(client: &mut Client, qos: QoS) {
     assert_eq!(client.text().await, "yes");
 }
 
-/// Case 108.
 #[tokio::test]
-async fn qos_0_messages_for_one_slow_reader_are_bounded_and_the_others_get_theirs() {
+async fn qos_0_messages_for_one_slow_reader_are_bounded_and_other_readers_miss_none() {
     let _permit = acquire(Weight::Node);
     let node = Node::ready(Config::default());
     let mut watcher = Client::connect(node.mqtt(), &Options::v5("watcher")).await;
@@ -104,7 +103,7 @@ async fn qos_0_messages_for_one_slow_reader_are_bounded_and_the_others_get_their
 }
 
 #[tokio::test]
-async fn qos_0_messages_for_all_slow_readers_together_are_bounded_and_the_others_get_theirs() {
+async fn qos_0_messages_for_all_slow_readers_together_are_bounded_and_other_readers_miss_none() {
     const TOTAL: usize = MIB;
     let _permit = acquire(Weight::Node);
     let more = format!("<restrictions><max-qos-0-memory>{TOTAL}</max-qos-0-memory></restrictions>");
@@ -196,7 +195,7 @@ async fn no_more_than_1000_messages_are_put_onto_sockets_that_are_not_writable()
     serves(&mut other, QoS::AtLeastOnce).await;
 }
 
-/// Case 86: all connections share one memory budget for incomplete packets.
+/// All connections share one memory budget for incomplete packets.
 #[tokio::test]
 async fn incomplete_packets_share_a_read_budget_and_connections_above_it_are_closed() {
     const ROOM: usize = 2 * MIB;
@@ -271,7 +270,7 @@ async fn incomplete_packets_share_a_read_budget_and_connections_above_it_are_clo
     assert_eq!(other.message().await.payload.len(), MIB);
 }
 
-/// Case 86: the packet is refused from its length alone.
+/// The packet is refused from its length alone.
 #[tokio::test]
 async fn a_packet_above_the_maximum_is_refused_before_its_body_comes() {
     let _permit = acquire(Weight::Node);

@@ -16,7 +16,6 @@ use crate::harness::permit::{Weight, acquire};
 const QOS0_DROPPED: &str = "com_hivemq_messages_dropped_qos_0_memory_exceeded_count";
 const NOT_WRITABLE_DROPPED: &str = "com_hivemq_messages_dropped_not_writable_count";
 
-/// Case 106, the cost of a retained topic.
 #[tokio::test]
 async fn a_retained_topic_costs_little_more_than_its_bytes() {
     const TOPICS: usize = 6_000;
@@ -46,7 +45,7 @@ async fn a_retained_topic_costs_little_more_than_its_bytes() {
     );
 }
 
-/// Case 107: subscribers to `#` share the retained messages instead of copying them.
+/// Subscribers to `#` share the retained messages instead of copying them.
 #[tokio::test]
 async fn slow_subscribers_of_all_retained_messages_do_not_copy_them() {
     const TOPICS: usize = 1500;
@@ -111,8 +110,7 @@ async fn slow_subscribers_of_all_retained_messages_do_not_copy_them() {
     }
 }
 
-/// Case 108: a slow QoS 0 subscriber uses at most its memory limit (5 MiB), and its drops are
-/// reported.
+/// A slow QoS 0 subscriber uses at most its memory limit (5 MiB), and its drops are reported.
 #[tokio::test]
 async fn a_slow_qos_0_subscriber_is_bounded_and_its_drops_are_reported() {
     const MESSAGES: usize = 6000;
@@ -160,8 +158,7 @@ async fn a_slow_qos_0_subscriber_is_bounded_and_its_drops_are_reported() {
     slow.message().await;
 }
 
-/// Case 109, with a queue of thousands: the limit holds, and the backlog survives a crash and
-/// drains.
+/// The limit holds, and the backlog survives a crash and drains.
 #[tokio::test]
 async fn the_queue_of_a_long_outage_keeps_its_limit_and_drains_after_a_crash() {
     const LIMIT: usize = 1500;

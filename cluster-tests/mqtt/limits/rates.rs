@@ -398,7 +398,7 @@ async fn a_node_accepts_as_many_clients_as_the_hard_open_file_limit_allows() {
 }
 
 #[tokio::test]
-async fn more_sockets_than_there_are_files_for_leave_the_storage_its_own() {
+async fn connections_cannot_use_up_the_file_descriptors_of_the_storage() {
     const FILES: usize = 300;
     let _permit = acquire(Weight::Node);
     let node = with_open_files(FILES, FILES);
@@ -440,7 +440,7 @@ fn a_node_with_a_too_low_open_file_limit_refuses_to_start() {
 
 /// Only a connection's first request has a time limit.
 #[test]
-fn http_connections_that_stop_within_a_second_request_keep_no_probe_out() {
+fn http_connections_that_stall_in_a_second_request_do_not_block_health_probes() {
     use std::io::{Read, Write};
 
     const FILES: usize = 300;

@@ -117,7 +117,7 @@ async fn clients_above_the_connection_limit_are_redirected_if_configured() {
 }
 
 #[tokio::test]
-async fn a_node_whose_clients_are_to_move_refuses_them_all() {
+async fn a_node_that_redirects_all_clients_refuses_each_connect() {
     let _permit = acquire(Weight::Node);
     let mqtt = format!(
         "<server-reference><reference>{ELSEWHERE}</reference><refuse-connections>always</refuse-connections></server-reference>"

@@ -314,7 +314,7 @@ async fn the_longest_topics_match_wildcards_and_are_wills_and_shared() {
     publisher.ping().await;
 }
 
-/// Case 89: one client's retained messages must not break other clients.
+/// One client's retained messages must not break other clients.
 #[tokio::test]
 async fn unusual_retained_messages_reach_compatible_clients_and_close_no_connection() {
     let _permit = acquire(Weight::Node);

@@ -81,7 +81,7 @@ async fn answer(node: &Node, version: ProtocolVersion, bytes: &[u8]) -> Option<R
     }
 }
 
-/// Case 88: [MQTT-3.1.2-11] to [MQTT-3.1.2-13], section 2.2.2.2.
+/// [MQTT-3.1.2-11] to [MQTT-3.1.2-13], section 2.2.2.2.
 #[tokio::test]
 async fn contradictory_will_flags_and_repeated_properties_are_refused() {
     let _permit = acquire(Weight::Node);
@@ -158,7 +158,6 @@ async fn contradictory_will_flags_and_repeated_properties_are_refused() {
     assert_eq!(outcome, Some(ReasonCode::Success), "a User Property twice");
 }
 
-/// Case 89.
 #[tokio::test]
 async fn strange_retained_messages_break_no_subscriber() {
     let _permit = acquire(Weight::Node);

@@ -45,7 +45,7 @@ async fn exchange(node: &Node, requests: &[&[u8]]) -> (Vec<u8>, bool) {
 }
 
 #[tokio::test]
-async fn connect_is_answered_as_in_1999_to_2014() {
+async fn connect_is_answered_by_the_rules_of_mqtt_3_1() {
     let _permit = acquire(Weight::Node);
     let more =
         "<restrictions><max-client-id-length>100</max-client-id-length></restrictions>".to_owned();

@@ -9,7 +9,7 @@ use crate::harness::kit::{self, before_marker, node_with, publisher, subscriber,
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 
-/// Case 83: [MQTT-3.1.2-24], [MQTT-3.1.2-25].
+/// [MQTT-3.1.2-24], [MQTT-3.1.2-25].
 #[tokio::test]
 async fn a_queued_message_too_large_for_its_client_blocks_none_behind_it() {
     let _permit = acquire(Weight::Node);
@@ -50,7 +50,6 @@ async fn a_queued_message_too_large_for_its_client_blocks_none_behind_it() {
     watcher.nothing().await;
 }
 
-/// Case 84.
 #[tokio::test]
 async fn the_fixed_header_counts_for_the_maximum_packet_size() {
     let _permit = acquire(Weight::Node);
@@ -88,11 +87,9 @@ async fn the_fixed_header_counts_for_the_maximum_packet_size() {
     }
 }
 
-/// Case 86: a declared length allocates nothing, and one over the limit is refused before the body
-/// arrives.
+/// A declared length allocates nothing, and one over the limit is refused before the body arrives.
 #[tokio::test]
-async fn a_packet_over_the_limit_is_refused_from_its_length_and_one_that_is_claimed_takes_no_memory()
- {
+async fn an_oversized_packet_is_refused_at_its_header_and_a_declared_length_allocates_nothing() {
     const CONNECTIONS: usize = 50;
     /// Fixed header of a PUBLISH of 200 MB and the beginning of its body.
     const CLAIM: &[u8] = &[0x30, 0x80, 0x84, 0xAF, 0x5F, 0, 1, b't'];

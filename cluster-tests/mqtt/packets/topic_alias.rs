@@ -23,7 +23,7 @@ fn wire(message: &Publish) -> (&str, Option<u16>) {
 }
 
 #[tokio::test]
-async fn a_client_that_takes_aliases_gets_them_and_no_other_does() {
+async fn only_a_client_that_accepts_topic_aliases_gets_them() {
     let _permit = acquire(Weight::Node);
     let node = Node::ready(Config::default());
     let mut with = Client::connect(node.mqtt(), &aliasing("with", 1)).await;
@@ -155,7 +155,6 @@ async fn aliases_towards_clients_can_be_switched_off() {
     }
 }
 
-/// Case 81.
 #[tokio::test]
 async fn the_alias_of_a_publisher_never_reaches_a_subscriber() {
     let _permit = acquire(Weight::Node);

@@ -8,7 +8,7 @@ use crate::harness::kit::{persistent, publisher, subscriber};
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 
-/// Case 81: [MQTT-3.1.2-27].
+/// [MQTT-3.1.2-27].
 #[tokio::test]
 async fn a_publishers_topic_alias_stays_with_its_connection() {
     let _permit = acquire(Weight::Node);

@@ -9,7 +9,6 @@ use crate::harness::kit::{BOTH, before_marker, persistent, publisher, subscriber
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 
-/// Case 52.
 #[tokio::test]
 async fn neither_takeover_nor_resume_sends_retained_messages_again() {
     let _permit = acquire(Weight::Node);
@@ -44,7 +43,6 @@ async fn neither_takeover_nor_resume_sends_retained_messages_again() {
     }
 }
 
-/// Case 56.
 #[tokio::test]
 async fn retained_messages_of_any_version_reach_subscribers_of_any_version() {
     let _permit = acquire(Weight::Node);

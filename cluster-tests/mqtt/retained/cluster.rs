@@ -45,7 +45,7 @@ async fn everything(trio: &Trio, node: usize, topics: usize) -> BTreeMap<String,
     found
 }
 
-/// Case 53: an acknowledged retained message is visible on every node.
+/// An acknowledged retained message is visible on every node.
 #[tokio::test]
 async fn the_last_acknowledged_retained_message_is_served_by_every_node_at_once() {
     let mut trio = Trio::ready(Weight::Cluster);
@@ -79,7 +79,6 @@ async fn the_last_acknowledged_retained_message_is_served_by_every_node_at_once(
     }
 }
 
-/// Case 55.
 #[tokio::test]
 async fn retained_messages_stay_when_all_nodes_restart_in_turn() {
     const TOPICS: usize = 300;
@@ -109,7 +108,7 @@ async fn retained_messages_stay_when_all_nodes_restart_in_turn() {
     }
 }
 
-/// Case 57: a retained QoS 0 message is not acknowledged, but is durable once it is in the log.
+/// A retained QoS 0 message is not acknowledged, but is durable once it is in the log.
 #[tokio::test]
 async fn retained_qos_0_messages_stay_over_a_stop_and_over_a_kill_after_a_moment() {
     const TOPICS: usize = 200;

@@ -50,7 +50,7 @@ fn wait_gauge(node: &Node, name: &str, expected: usize) {
 }
 
 #[tokio::test]
-async fn a_topic_beyond_the_limit_is_refused_and_those_that_are_there_can_change() {
+async fn a_new_topic_beyond_the_limit_is_refused_and_existing_topics_can_change() {
     let _permit = acquire(Weight::Node);
     let node = limited("<max-messages>3</max-messages>");
     let mut live = Client::connect(node.mqtt(), &Options::v5("live")).await;
@@ -295,7 +295,7 @@ async fn a_limit_on_queues_refuses_an_mqtt_3_message_even_if_it_cannot_be_retain
 }
 
 #[tokio::test]
-async fn bytes_are_limited_too_and_come_back() {
+async fn retained_bytes_are_limited_and_can_be_freed() {
     let _permit = acquire(Weight::Node);
     let size = |payload: usize| OVERHEAD + "r/0".len() + payload;
     let node = limited(&format!("<max-bytes>{}</max-bytes>", 2 * size(100)));
@@ -371,7 +371,7 @@ async fn an_expired_message_frees_its_quota_without_a_read() {
     );
 }
 
-/// Case 57 on a single node: an immediate stop keeps the QoS 0 messages that were read.
+/// On a single node, an immediate stop keeps the QoS 0 messages that were read.
 #[tokio::test]
 async fn a_stop_loses_no_retained_qos_0_message_that_was_read() {
     const TOPICS: usize = 500;

@@ -13,7 +13,6 @@ use crate::harness::kit::{
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 
-/// Case 28.
 #[tokio::test]
 async fn a_session_is_gone_when_its_expiry_interval_has_passed() {
     let _permit = acquire(Weight::Node);
@@ -51,7 +50,7 @@ async fn a_session_is_gone_when_its_expiry_interval_has_passed() {
     }
 }
 
-/// Case 28 for MQTT 3.1.1, whose sessions get the maximum expiry interval.
+/// Sessions of MQTT 3.1.1 get the maximum expiry interval.
 #[tokio::test]
 async fn a_session_of_3_1_1_is_gone_when_the_longest_expiry_interval_has_passed() {
     let _permit = acquire(Weight::Node);
@@ -76,9 +75,8 @@ async fn a_session_of_3_1_1_is_gone_when_the_longest_expiry_interval_has_passed(
     );
 }
 
-/// Case 29.
 #[tokio::test]
-async fn a_session_that_is_present_has_the_message_that_was_acknowledged_meanwhile() {
+async fn a_resumed_session_has_the_message_that_was_acknowledged_while_it_was_offline() {
     let _permit = acquire(Weight::Node);
     let node = Node::ready(Config::default());
     for version in BOTH {

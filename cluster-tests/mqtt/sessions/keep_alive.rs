@@ -188,8 +188,8 @@ async fn closed_after(client: &mut Client, since: Instant, patience: Duration) {
     }
 }
 
-/// Case 90: checks the socket, the will and the event. Any byte from the client resets the timer.
-/// Bytes that the broker sends do not.
+/// Checks the socket, the will and the event. Any byte from the client resets the timer. Bytes that
+/// the broker sends do not.
 #[tokio::test]
 async fn a_silent_client_is_closed_after_one_and_a_half_keep_alives_and_never_before() {
     let _permit = acquire(Weight::Node);

@@ -18,10 +18,10 @@ const DUE: Duration = Duration::from_millis(3000);
 /// Allows for a busy machine. The session's unit tests check the exact timing.
 const SLACK: Duration = Duration::from_secs(5);
 
-/// Case 90: the socket closes, and the will and the event are published, after 1.5 times the Keep
-/// Alive [MQTT-3.1.2-22].
+/// The socket closes, and the will and the event are published, after 1.5 times the Keep Alive
+/// [MQTT-3.1.2-22].
 #[tokio::test]
-async fn a_silent_client_loses_its_socket_too_and_its_will_and_event_come_then() {
+async fn a_keep_alive_timeout_closes_the_socket_and_publishes_the_will_and_the_event() {
     let _permit = acquire(Weight::Node);
     let node = Node::ready(Config::default());
     for version in BOTH {

@@ -106,7 +106,6 @@ async fn lifecycle_events_have_the_fields_of_their_connection() {
     assert!(event.json["Timestamp"].as_u64() >= connected_at);
 }
 
-/// Case 114.
 #[tokio::test]
 async fn every_kind_of_disconnect_has_its_event() {
     let _permit = acquire(Weight::Node);
@@ -159,7 +158,7 @@ async fn every_kind_of_disconnect_has_its_event() {
 }
 
 #[tokio::test]
-async fn a_subscriber_reads_its_own_end_and_return() {
+async fn a_subscriber_gets_the_events_of_its_own_disconnect_and_reconnect() {
     let _permit = acquire(Weight::Node);
     let node = Node::ready(Config::default());
     let options = Options::v5("self")

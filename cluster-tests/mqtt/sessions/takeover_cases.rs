@@ -11,8 +11,8 @@ use crate::harness::kit::{BOTH, persistent, publisher, send_ack};
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 
-/// Case 32: after a crash, client and broker disagree on Packet Identifiers. The broker answers the
-/// unknown ones and keeps the connection.
+/// After a crash, client and broker disagree on Packet Identifiers. The broker answers the unknown
+/// ones and keeps the connection.
 #[tokio::test]
 async fn unknown_packet_identifiers_after_a_crash_do_not_close_the_connection() {
     let _permit = acquire(Weight::Node);

@@ -14,7 +14,6 @@ use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 use crate::harness::{QUIET, SOON};
 
-/// Case 70.
 #[tokio::test]
 async fn a_group_gets_each_message_once_besides_a_members_own_subscription() {
     const MESSAGES: usize = 100;
@@ -70,7 +69,6 @@ async fn a_group_gets_each_message_once_besides_a_members_own_subscription() {
     }
 }
 
-/// Case 71.
 #[tokio::test]
 async fn qos_0_in_a_group_is_handed_out_at_most_once_however_often_members_return() {
     let _permit = acquire(Weight::Node);
@@ -133,7 +131,7 @@ async fn next(clients: &mut [&mut Client]) -> (usize, Publish) {
     }
 }
 
-/// Case 66, shortened: members reconnect under load without losing messages or their membership.
+/// Members reconnect under load without losing messages or their membership.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_that_reconnect_under_load_stay_in_the_group() {
     const PUBLISHERS: usize = 5;
@@ -237,8 +235,7 @@ async fn member(
 /// that member's own queue. They move up to its window, and the next one follows as soon as there
 /// is capacity, not at the next poll.
 #[tokio::test]
-async fn a_backlog_of_qos_2_goes_to_members_in_order_as_they_take_it_and_a_slow_one_holds_up_no_more_than_its_window()
- {
+async fn a_qos_2_backlog_is_delivered_in_order_and_a_slow_member_holds_only_its_window() {
     const WINDOW: u16 = 3;
     let _permit = acquire(Weight::Node);
     let node = Node::ready(Config::default());

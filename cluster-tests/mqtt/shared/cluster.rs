@@ -199,7 +199,7 @@ async fn messages_stay_in_order_when_the_leader_freezes_with_the_member_that_has
 
 /// [MQTT-4.8.2-4] [MQTT-4.8.2-5]
 #[tokio::test]
-async fn a_qos_2_message_that_was_begun_is_its_members_and_one_that_was_not_is_the_groups() {
+async fn a_sent_qos_2_message_stays_with_its_member_and_unsent_ones_return_to_the_group() {
     const MESSAGES: usize = 30;
     let trio = Trio::ready(Weight::Cluster);
     wait_balanced(&trio);
@@ -257,7 +257,7 @@ async fn a_qos_2_message_that_was_begun_is_its_members_and_one_that_was_not_is_t
 }
 
 #[tokio::test]
-async fn a_group_queues_while_one_persistent_member_exists_and_goes_with_the_last() {
+async fn a_group_queues_messages_until_the_session_of_its_last_persistent_member_ends() {
     let trio = Trio::ready_with(Weight::Cluster, |config| {
         config.mqtt = NO_MEMBER_WAIT.to_owned()
     });
@@ -435,7 +435,6 @@ async fn a_slow_member_gets_only_its_window_and_blocks_no_other_member() {
     }
 }
 
-/// Case 69, with three nodes.
 #[tokio::test]
 async fn after_most_members_were_cut_off_all_messages_reach_those_that_are_left() {
     const MEMBERS: usize = 15;
@@ -469,7 +468,6 @@ async fn after_most_members_were_cut_off_all_messages_reach_those_that_are_left(
     }
 }
 
-/// Case 72.
 #[tokio::test]
 async fn no_removed_member_reappears_when_nodes_restart() {
     const MEMBERS: usize = 6;
@@ -537,7 +535,6 @@ async fn no_removed_member_reappears_when_nodes_restart() {
     wait_sum(&trio, QUEUED, 0.0);
 }
 
-/// Case 74.
 #[tokio::test]
 async fn members_share_the_addon_messages_of_all_nodes() {
     const EACH: usize = 30;

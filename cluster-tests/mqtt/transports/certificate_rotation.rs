@@ -21,8 +21,7 @@ const CLIENTS: usize = 40;
 /// The broker checks for changed files every 10 s.
 const RELOAD: Duration = Duration::from_secs(40);
 
-/// Case 96, with fewer clients. The files are symlinks into a directory that is swapped, as in a
-/// Kubernetes secret mount.
+/// The files are symlinks into a directory that is swapped, as in a Kubernetes secret mount.
 #[tokio::test]
 async fn certificates_and_authorities_are_swapped_under_connected_clients() {
     let _permit = acquire(Weight::Node);

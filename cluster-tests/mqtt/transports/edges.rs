@@ -363,7 +363,6 @@ async fn large_frames_go_both_ways() {
     );
 }
 
-/// Case 94.
 #[tokio::test]
 async fn a_proxy_header_may_be_split_and_may_come_late() {
     let _permit = acquire(Weight::Node);

@@ -140,7 +140,6 @@ async fn every_transport_says_that_the_connect_rate_is_exceeded() {
     assert_eq!(node.metric("troupemq_connects_refused_total"), 4.0);
 }
 
-/// Case 94.
 #[tokio::test]
 async fn every_transport_carries_mqtt_and_reports_the_client_address() {
     let _permit = acquire(Weight::Node);
@@ -371,7 +370,6 @@ async fn a_renewed_certificate_is_taken_up_and_no_connection_is_lost() {
     client.ping().await;
 }
 
-/// Case 94.
 #[tokio::test]
 async fn idle_and_incomplete_handshakes_block_no_other_client() {
     let _permit = acquire(Weight::Node);
@@ -408,7 +406,6 @@ async fn idle_and_incomplete_handshakes_block_no_other_client() {
     }
 }
 
-/// Case 94.
 #[tokio::test]
 async fn a_listener_without_proxy_protocol_refuses_a_proxy_header() {
     let _permit = acquire(Weight::Node);
@@ -424,7 +421,6 @@ async fn a_listener_without_proxy_protocol_refuses_a_proxy_header() {
     );
 }
 
-/// Case 94.
 #[tokio::test]
 async fn a_proxys_health_check_that_closes_leaves_no_byte_or_log_line() {
     let _permit = acquire(Weight::Node);

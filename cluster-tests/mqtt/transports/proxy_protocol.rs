@@ -18,8 +18,8 @@ const V1: &[u8] = b"PROXY TCP4 192.0.2.7 10.0.0.1 49152 1883\r\n";
 const V2: &[u8] =
     b"\r\n\r\n\0\r\nQUIT\n\x21\x11\x00\x0C\xC0\x00\x02\x07\x0A\x00\x00\x01\xC0\x00\x07\x5B";
 
-/// Case 94, the parts that `transports` does not cover: a header split at every offset, a late
-/// header, and a CONNECT in the same segment as the header.
+/// Tests what `transports` does not cover: a header split at every offset, a late header, and a
+/// CONNECT in the same segment as the header.
 #[tokio::test]
 async fn a_proxy_header_may_come_in_two_segments_late_and_with_the_first_packet() {
     let _permit = acquire(Weight::Node);

@@ -17,8 +17,8 @@ const CONNECT: &[u8] = &[
 ];
 const SUBSCRIBE: &[u8] = &[0x82, 7, 0, 1, 0, 0, 1, b't', 1];
 
-/// Case 93. A full queue drops messages and does not end the session, so the test uses a takeover.
-/// That must close the WebSocket even though the client does not read and the buffers are full.
+/// A full queue drops messages and does not end the session, so the test uses a takeover. That must
+/// close the WebSocket even though the client does not read and the buffers are full.
 #[tokio::test]
 async fn a_flooded_web_socket_is_closed_together_with_its_session() {
     const FLOOD: usize = 400;

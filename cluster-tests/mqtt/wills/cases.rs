@@ -11,7 +11,6 @@ use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 use crate::harness::{SOON, wait};
 
-/// Case 59.
 #[tokio::test]
 async fn a_takeover_publishes_the_will_of_the_old_connection_once() {
     let _permit = acquire(Weight::Node);
@@ -44,8 +43,8 @@ async fn a_takeover_publishes_the_will_of_the_old_connection_once() {
     }
 }
 
-/// Case 60: the session ends with its connection, so the takeover finds none and the Will Delay
-/// does not apply.
+/// The session ends with its connection, so the takeover finds none and the Will Delay does not
+/// apply.
 #[tokio::test]
 async fn a_takeover_of_a_session_without_expiry_inherits_nothing_and_its_will_comes_at_once() {
     let _permit = acquire(Weight::Node);
@@ -72,9 +71,8 @@ async fn a_takeover_of_a_session_without_expiry_inherits_nothing_and_its_will_co
     }
 }
 
-/// Case 62.
 #[tokio::test]
-async fn a_will_comes_after_anything_but_disconnect_0_and_not_before_its_delay() {
+async fn a_will_is_published_after_its_delay_unless_disconnect_had_reason_code_0() {
     const DELAY: Duration = Duration::from_secs(2);
     let _permit = acquire(Weight::Node);
     let node = Node::ready(Config::default());
@@ -141,7 +139,6 @@ async fn a_will_comes_after_anything_but_disconnect_0_and_not_before_its_delay()
     wait::until("the wills are counted", SOON, counted);
 }
 
-/// Case 64.
 #[tokio::test]
 async fn quick_reconnects_with_a_delayed_will_leave_a_working_subscription() {
     const LOOPS: usize = 50;

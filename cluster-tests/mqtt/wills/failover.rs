@@ -168,7 +168,6 @@ async fn wills_due_while_all_nodes_are_down_come_once_when_they_are_back() {
     assert_once(&came, &expected, "after all were down");
 }
 
-/// Case 63.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn all_wills_of_a_node_that_is_killed_or_stopped_come_once() {
     const OF_NODE: usize = 100;

@@ -260,7 +260,6 @@ fn is_state_current(file: &str) -> bool {
         && !file.starts_with("state/keyspaces/0/")
 }
 
-/// Case 8.
 #[tokio::test]
 async fn a_damaged_node_reports_the_damage_does_not_vote_and_is_refilled_by_its_peers() {
     let mut trio = Trio::ready(Weight::Cluster);

@@ -15,7 +15,7 @@ use crate::harness::{SOON, program, wait};
 const WARNING: &str = "node3 is limited by its data volume";
 
 #[tokio::test]
-async fn a_node_names_the_peer_that_its_volume_limits() {
+async fn a_node_warns_of_a_peer_whose_flushes_are_slow() {
     let mut trio = Trio::new(Weight::Cluster, api::enable);
     let disks = Disks::of(&mut trio);
     trio.start_all();

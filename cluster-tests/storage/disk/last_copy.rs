@@ -177,7 +177,7 @@ async fn a_node_says_that_it_holds_acknowledged_data_that_the_cluster_lacks() {
 }
 
 #[tokio::test]
-async fn a_node_with_such_data_does_not_stop_the_others_after_a_planned_stop() {
+async fn a_node_with_data_that_the_cluster_lacks_does_not_stop_the_others_after_a_planned_stop() {
     let mut trio = diverged_trio(|trio| {
         // This history gets the higher term in every group, so it would win each election.
         for to in ["node2", "node1"].repeat(3) {

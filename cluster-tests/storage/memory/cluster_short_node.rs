@@ -14,7 +14,7 @@ use crate::harness::trio::Trio;
 use crate::harness::{SOON, http, wait};
 
 #[tokio::test]
-async fn the_others_serve_all_but_growth_and_the_node_is_unready_only_beside_a_majority() {
+async fn a_full_node_stops_growth_and_is_unready_only_while_a_majority_has_free_memory() {
     let mut trio = Trio::new(Weight::Cluster, |config| {
         config.listener_options = TENANT.into();
     });

@@ -15,7 +15,7 @@ use crate::harness::permit::Weight;
 use crate::harness::trio::Trio;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn files_that_fit_wait_for_each_other_and_larger_ones_reach_nobody() {
+async fn uploads_that_fit_are_queued_and_larger_ones_are_not_delivered() {
     let rounds = [(30_000_000, 1, QuotaExceeded), (3_000_000, 4, Success)];
     upload_on_all_nodes(3, &rounds).await;
 }

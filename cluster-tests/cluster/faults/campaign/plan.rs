@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn a_seed_repeats_its_faults_and_another_has_others() {
+    fn the_faults_are_determined_by_the_seed() {
         assert_eq!(draw(1, REQUIRED), draw(1, REQUIRED));
         assert_ne!(draw(1, REQUIRED), draw(2, REQUIRED));
     }

@@ -333,7 +333,7 @@ fn a_message_delivered_more_often_than_sent_is_a_duplicate() {
 }
 
 #[test]
-fn first_appearances_have_an_order_and_repetitions_have_none() {
+fn order_is_checked_for_first_deliveries_but_not_for_repeats() {
     let two = pair(QoS::AtLeastOnce)
         .published("p", 2, "p/0", 1)
         .published("p", 2, "p/1", 2);
