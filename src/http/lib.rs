@@ -1,6 +1,6 @@
 //! The HTTP listeners, with metrics, health, the status page, SSE and the web console.
 //!
-//! The listeners also serve the REST API of `troupemq-admin`, whose modules are re-exported here.
+//! The listeners also serve the REST API of `troupemq-admin`.
 
 #![cfg_attr(
     test,
@@ -29,7 +29,6 @@ pub use health::{
     MqttHealth, NodeHealth, Status, Waiting,
 };
 pub use http::{HttpError, HttpHandle, Surface, serve};
-pub use troupemq_admin::{backup, service as admin};
 
 #[cfg(test)]
 mod fixture;

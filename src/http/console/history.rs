@@ -16,9 +16,9 @@ use super::record::Recorder;
 use super::record::samples::{SECONDS_MAX, Series};
 use super::record::timeline::{FAILOVERS_MAX, TimelineEntry};
 use super::record::undelivered::UndeliveredReason;
-use crate::admin::{Cursor, Listing};
 use crate::rest::model::Page;
 use crate::rest::{After, ApiError, LIMIT_MAX, Limit, Params, page};
+use troupemq_admin::service::{Cursor, Listing};
 
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]

@@ -12,7 +12,7 @@ use crate::actor::control::drain::{self, Selection};
 use crate::actor::control::flush_times;
 use crate::actor::mailbox::clock::wall_ms;
 use crate::cluster::{Cluster, Loss, MemberStatus, RemoveError, node_id};
-use troupemq_http::admin::{ClusterCommand, Progress};
+use troupemq_admin::service::{ClusterCommand, Progress};
 use troupemq_http::rest::model::{GroupReport, MemberReport, MemoryReport, StatusReport, Waiting};
 
 use super::POLL;

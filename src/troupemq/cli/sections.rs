@@ -13,7 +13,7 @@ use crate::connectors::postgresql::{PostgresAuthSettings, PostgresSettings};
 use crate::connectors::webhook::WebhookSettings;
 use crate::kubemq::settings::KubeMqSettings;
 use crate::sys_topics::SysTopicsSettings;
-use troupemq_http::backup::ScheduleSettings;
+use troupemq_admin::backup::ScheduleSettings;
 use troupemq_http::sse::SseSettings;
 
 /// Returns the schema that `start`, `config check` and `config reference` use.

@@ -4,9 +4,9 @@ use std::fmt::{Debug, Display};
 use std::str::FromStr;
 
 use serde_json::Value;
+use troupemq_admin::service::Cursor;
 use troupemq_config::rbac::{claim, json};
 use troupemq_config::web::foreign_host;
-use troupemq_http::admin::Cursor;
 use troupemq_kubemq::patterns::queue::TransactionId;
 
 pub fn short_text(data: &[u8]) {

@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::clip;
-use crate::admin::QueueLimit;
 use crate::rest::model::Timestamp;
+use troupemq_admin::service::QueueLimit;
 
 /// Drops and failed logins are listed for this long.
 const RECENT_MINUTES: u64 = 5;

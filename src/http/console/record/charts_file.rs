@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use super::history_file::{decode_as, header};
 use super::samples::Step;
-use crate::admin::replace_file;
+use troupemq_admin::service::replace_file;
 
 const MAGIC: &str = "troupemq-console-charts";
 /// The oldest steps are left out to stay within this size.

@@ -14,8 +14,8 @@ use troupemq_server::consumer::{ConnectorState, ConnectorStatus};
 
 use super::attention::{Damage, FailingConnector, FullQueues, RecentIncrease, TEXT_BYTES_MAX};
 use super::{Recorder, clip};
-use crate::admin::QueueLimit;
 use crate::telemetry::process_cpu_ms;
+use troupemq_admin::service::QueueLimit;
 
 const CONNECTORS_MAX: usize = 20;
 const EXPIRING_FILES_MAX: usize = 20;

@@ -15,7 +15,7 @@ use troupemq_core::replica::{Incarnation, NodeId};
 
 use super::timeline::Failover;
 use super::undelivered::UndeliveredReason;
-use crate::admin::replace_file;
+use troupemq_admin::service::replace_file;
 
 const MAGIC: &str = "troupemq-console-history";
 const VERSION: u32 = 1;

@@ -15,7 +15,7 @@ use super::Parts;
 use crate::broker::reachable;
 use crate::config::settings::{HttpListenerKind, PersistenceMode};
 use crate::service::{ServiceContext, StartError};
-use troupemq_http::admin::{Admin, AdminSettings};
+use troupemq_admin::service::{Admin, AdminSettings};
 use troupemq_http::console::{self, Sources};
 use troupemq_http::rest::{self, Access, Api, ApiServer, Listener, LocalApi, Monitoring};
 
@@ -84,7 +84,7 @@ pub(super) async fn start(
         },
     );
     let mut modules = vec![
-        troupemq_http::backup::start(context),
+        troupemq_admin::backup::start(context),
         rest::channel_routes(Arc::new(channels::KubeMq::new(context))),
     ];
     // Without a listener, the console records nothing that its routes could show.

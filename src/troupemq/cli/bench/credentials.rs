@@ -37,7 +37,11 @@ pub(super) fn password(
 
 /// The user name and password of each client.
 pub(super) fn logins(path: &Path) -> Result<Vec<(String, String)>, Failure> {
-    read(path, LOGINS_BYTES_MAX, troupemq_http::admin::plain_logins)
+    read(
+        path,
+        LOGINS_BYTES_MAX,
+        troupemq_admin::service::plain_logins,
+    )
 }
 
 fn read<T>(

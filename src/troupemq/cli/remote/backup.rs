@@ -11,7 +11,7 @@ use reqwest::blocking::Body;
 use reqwest::header::CONTENT_TYPE;
 use serde::Serialize;
 use serde_json::{Value, json};
-use troupemq_http::backup::model::{Backup, BackupCounts, BackupState, LeftOut, RestoredUsers};
+use troupemq_admin::backup::model::{Backup, BackupCounts, BackupState, LeftOut, RestoredUsers};
 
 use super::Error;
 use super::api::{Api, CommonArgs, LONG, parse, segment};

@@ -59,7 +59,7 @@ impl<'a> Download<'a> {
     /// Like `prepare`, but a damaged backup is not saved.
     pub(super) fn prepare_backup(path: &'a Path) -> Result<Self, Error> {
         let mut download = Self::prepare(path)?;
-        download.verify = troupemq_http::backup::verify_checksum;
+        download.verify = troupemq_admin::backup::verify_checksum;
         Ok(download)
     }
 

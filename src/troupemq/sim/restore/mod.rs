@@ -16,7 +16,7 @@ use crate::cluster::Cluster;
 use crate::replica::backup::{Cut, Exporter, Item};
 use crate::replica::channel::{ChannelKey, Pattern};
 use crate::replica::{ShardId, State};
-use troupemq_http::backup::in_memory;
+use troupemq_admin::backup::in_memory;
 
 use crate::sim::Options;
 use crate::sim::machine::node::SHARDS;

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::replica::backup::Item;
 use crate::replica::consumer;
-use troupemq_http::backup::in_memory::Restored;
-use troupemq_http::backup::model::{ItemKind, LeftOutReason};
+use troupemq_admin::backup::in_memory::Restored;
+use troupemq_admin::backup::model::{ItemKind, LeftOutReason};
 
 use super::workload::{EXPIRING, owns};
 use crate::sim::oracle::Oracle;

@@ -17,8 +17,8 @@ use crate::replica::channel::{
 use crate::replica::command::{SubscriptionRecord, TakeOver, WillRecord};
 use crate::replica::consumer::{self, ConsumerAction, ConsumerCommand, Declaration};
 use crate::replica::{Command, ConnectCommand, ConnectionRef, ShardId, Target};
+use troupemq_admin::backup::model::ItemKind;
 use troupemq_core::signal::{ConnectionFacts, Initiator};
-use troupemq_http::backup::model::ItemKind;
 
 use super::oracle::Fact;
 

@@ -12,7 +12,7 @@ use crate::broker::services::Parts;
 use crate::config::Config;
 use crate::service::ServiceContext;
 use crate::sys_topics::SysTopicsSettings;
-use troupemq_http::admin::{ClusterCommand, NodeControl, Progress};
+use troupemq_admin::service::{ClusterCommand, NodeControl, Progress};
 use troupemq_http::rest::model::StatusReport;
 
 /// Files about the process and its machine. None holds arguments or environment variables.
