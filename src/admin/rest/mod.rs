@@ -17,8 +17,10 @@ use std::sync::Arc;
 use actix_web::web::ServiceConfig;
 use utoipa::openapi::OpenApi;
 
-pub use access::{Access, Caller, Operator};
-pub use access::{AdminSocket, IdentityProvider, StartProvider, may_view};
+pub use access::{
+    Access, AdminSocket, Caller, IdentityProvider, LocalAccess, LocalNode, Operator, StartProvider,
+    TOKEN_FILE, may_view,
+};
 pub use api::Api;
 pub use error::ApiError;
 pub use extract::{BODY_BYTES_MAX, Body, Params};

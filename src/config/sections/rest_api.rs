@@ -44,7 +44,7 @@ pub struct HttpsListenerSettings {
 /// The callers that may use the API.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct ApiAccess {
-    /// If it is off, callers on loopback are operators, and there are no users or tokens.
+    /// Whether the file has users, tokens or single sign-on, or requires a login.
     pub authentication: bool,
     /// The role of all other callers without credentials.
     pub anonymous_role: Option<ApiRole>,
@@ -195,18 +195,17 @@ impl RestApiSettings {
                 .https
                 .iter()
                 .any(|listener| !listener.bind_address.is_loopback());
-        match settings.access.anonymous_role {
-            None if exposed && !settings.access.authentication => {
-                api.warning(
-                    "listens outside loopback without users or tokens, so other machines get only metrics and health; add \
-                     <auth><users>..</users></auth>, or <auth><anonymous-role>operator</anonymous-role></auth> on a trusted network",
-                )
-            }
-            Some(ApiRole::Operator) if exposed => {
-                api.at("auth/anonymous-role")
-                    .warning("everyone who reaches the listener can manage the cluster");
-            }
-            None | Some(_) => {}
+        if exposed && settings.access.anonymous_role == Some(ApiRole::Operator) {
+            api.at("auth/anonymous-role")
+                .warning("everyone who reaches the listener can manage the cluster");
+        } else if exposed
+            && !settings.access.authentication
+            && settings.access.anonymous_role.is_none()
+        {
+            api.warning(
+                "listens outside loopback without users or tokens, so other machines need the node's own token; add \
+                 <auth><users>..</users></auth>, or <auth><anonymous-role>operator</anonymous-role></auth> on a trusted network",
+            );
         }
         settings
     }
@@ -420,7 +419,8 @@ fn token(token: &View<'_>, names: &mut HashSet<String>) -> Option<ApiToken> {
 }
 
 const INTRO: &str = "`rest-api/enabled` and the plain listeners are in the previous chapter. There is no default password. Without users \
-                     and tokens, callers on loopback are operators, and all others are refused. SIGHUP reloads `auth`, `allowed-hosts` and `trusted-proxies`. \
+                     and tokens, callers on loopback are operators while MQTT needs no login. All other callers need the token in the file \
+                     `api-token` of the data directory. SIGHUP reloads `auth`, `allowed-hosts` and `trusted-proxies`. \
                      See [rest-api.md](rest-api.md).";
 
 const EXAMPLE: &str = "\

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use actix_web::body::BoxBody;
 use actix_web::dev::{ServiceRequest, ServiceResponse};
 use actix_web::http::Method;
-use actix_web::http::header::{self, HeaderValue};
+use actix_web::http::header::{self, HeaderName, HeaderValue};
 use actix_web::middleware::Next;
 use actix_web::web::Data;
 use actix_web::{Error, HttpMessage, HttpRequest, ResponseError};
@@ -16,7 +16,7 @@ use troupemq_server::listener::websocket::forwarded;
 
 use super::caller::Credential;
 use super::oidc::CALLBACK;
-use super::{Access, Caller, cookie, origin};
+use super::{Access, Caller, LocalNode, cookie, origin};
 use crate::rest::ApiError;
 use crate::rest::model::{AuditEntry, Timestamp};
 
@@ -26,6 +26,7 @@ const LOGIN_BUTTON: [&str; 2] = ["/api/v1/auth/oidc", "/api/v1/auth/oidc/login"]
 /// The one POST that changes nothing.
 const CHECK: &str = "/api/v1/access/check";
 const LOGOUT: &str = "/api/v1/auth/logout";
+const SESSION: &str = "/api/v1/auth/session";
 /// Longer paths and details are cut in the audit log.
 const AUDIT_TEXT_BYTES_MAX: usize = 1024;
 
@@ -60,6 +61,14 @@ pub(in crate::rest) async fn guard(
     });
     if let Some(mut audit) = audit {
         audit.entry.status = Some(response.status().as_u16());
+    }
+    if path == SESSION
+        && is_local(response.request())
+        && let Some(id) = access.local.id(&access.settings())
+        && let Ok(id) = HeaderValue::from_str(id)
+    {
+        let name = HeaderName::from_static(LocalNode::HEADER);
+        response.headers_mut().insert(name, id);
     }
     let headers = response.headers_mut();
     headers.insert(
@@ -142,8 +151,12 @@ async fn identify(access: &Arc<Access>, request: &HttpRequest) -> Result<Caller,
         return Ok(caller);
     }
     let headers = request.headers();
-    let authentication = access.settings().authentication;
-    if authentication {
+    let settings = access.settings();
+    let authorization = headers
+        .get(header::AUTHORIZATION)
+        .map(|value| value.to_str().unwrap_or_default());
+    let with_token = |token: &str| Caller::new(access, Credential::Token(token.to_owned()));
+    if settings.authentication {
         // The proxy's header comes first, because a proxy may also send an `Authorization` header
         // of its own.
         if let Some(oidc) = access.oidc()
@@ -155,33 +168,27 @@ async fn identify(access: &Arc<Access>, request: &HttpRequest) -> Result<Caller,
         {
             return access.authorize_signed(&oidc, token, request).await;
         }
-        if let Some(value) = headers.get(header::AUTHORIZATION) {
-            return access
-                .authorize(value.to_str().unwrap_or_default(), request)
-                .await;
+        if let Some(value) = authorization {
+            return access.authorize(value, request).await;
         }
-        let token = cookie::get(request, cookie::LOGIN);
-        if let Some(caller) =
-            token.and_then(|token| Caller::new(access, Credential::Token(token.to_owned())))
-        {
-            return Ok(caller);
-        }
+    } else if let Some((scheme, token)) = authorization.and_then(|value| value.split_once(' '))
+        && scheme.eq_ignore_ascii_case("bearer")
+        && let Some(caller) = with_token(token.trim())
+    {
+        // Any other header is ignored, because it may be meant for a proxy.
+        return Ok(caller);
     }
-    Caller::new(
-        access,
-        Credential::None {
-            is_local: is_local(request),
-        },
-    )
-    .ok_or_else(|| {
-        if authentication {
-            ApiError::unauthorized("Log in, or send a token as 'Authorization: Bearer <token>'")
-        } else {
-            ApiError::forbidden(
-                "The API has no users or tokens, so it only serves its own machine; add some in <rest-api><auth>",
-            )
-        }
-    })
+    let is_local = is_local(request);
+    cookie::get(request, cookie::LOGIN)
+        .and_then(with_token)
+        .or_else(|| Caller::new(access, Credential::None { is_local }))
+        .ok_or_else(|| {
+            if settings.authentication {
+                ApiError::unauthorized("Log in, or send a token as 'Authorization: Bearer <token>'")
+            } else {
+                access.local.refusal(&settings, is_local)
+            }
+        })
 }
 
 /// The token in a proxy's header, with or without the scheme `Bearer`.

@@ -1,9 +1,11 @@
 //! Access control. `guard` is the middleware, `origin` stops requests that a browser sends for
-//! another site, `oidc` is single sign-on, and this file checks credentials.
+//! another site, `oidc` is single sign-on, `local` covers an API without logins, and this file checks
+//! credentials.
 
 mod caller;
 pub(super) mod cookie;
 mod guard;
+mod local;
 mod oidc;
 mod origin;
 mod throttle;
@@ -24,6 +26,7 @@ use troupemq_session::auth::{jwt, password};
 pub use caller::{Caller, Operator};
 pub(super) use guard::guard;
 pub use guard::{AdminSocket, may_view};
+pub use local::{LocalAccess, LocalNode, TOKEN_FILE};
 pub(super) use oidc::{AuthorizationResponse, LoginFlow};
 pub use oidc::{IdentityProvider, StartProvider};
 
@@ -46,9 +49,10 @@ const LOGIN_PREFIX: &str = "login/";
 /// The users and tokens of one node, and the state of its logins.
 pub struct Access {
     admin: Arc<Admin>,
+    local: LocalAccess,
     settings: RwLock<Arc<ApiAccess>>,
     oidc: RwLock<Option<Arc<Oidc>>>,
-    start_provider: Option<StartProvider>,
+    start_provider: StartProvider,
     throttle: Mutex<Throttle>,
     /// One password is checked at a time, so that logins use at most one core, and parallel guesses
     /// cannot pass the throttle together.
@@ -70,18 +74,15 @@ impl From<ApiRole> for Role {
 }
 
 impl Access {
-    pub fn new(admin: Arc<Admin>, settings: ApiAccess) -> Arc<Self> {
-        Self::with_provider(admin, settings, None)
-    }
-
-    /// Like [`Self::new`]. Single sign-on works only with `start_provider`.
-    pub fn with_provider(
+    pub fn new(
         admin: Arc<Admin>,
         settings: ApiAccess,
-        start_provider: Option<StartProvider>,
+        local: LocalAccess,
+        start_provider: StartProvider,
     ) -> Arc<Self> {
         let access = Arc::new(Self {
             admin,
+            local,
             settings: RwLock::default(),
             oidc: RwLock::default(),
             start_provider,
@@ -96,15 +97,24 @@ impl Access {
 
     /// Replaces the users, tokens and hosts. The logins of users who are gone or have another
     /// password stop working, as do those of a changed `<oidc>`. Returns whether anything changed.
-    pub fn reload(&self, settings: ApiAccess) -> bool {
+    pub fn reload(&self, mut settings: ApiAccess) -> bool {
+        self.local.add_token(&mut settings);
         let mut current = self.settings.write();
         let has_changed = **current != settings;
         let previous = self.oidc();
-        let wanted = settings.oidc.as_ref().zip(self.start_provider.as_ref());
-        *self.oidc.write() =
-            wanted.map(|(oidc, start)| Arc::new(Oidc::new(oidc, previous.as_deref(), start)));
+        let start = |oidc| Arc::new(Oidc::new(oidc, previous.as_deref(), &self.start_provider));
+        *self.oidc.write() = settings.oidc.as_ref().map(start);
         *current = Arc::new(settings);
         has_changed
+    }
+
+    pub fn local(&self) -> &LocalAccess {
+        &self.local
+    }
+
+    /// Whether the node keeps a token in its data directory.
+    pub fn has_node_token(&self) -> bool {
+        self.local.has_token(&self.settings())
     }
 
     fn settings(&self) -> Arc<ApiAccess> {
@@ -122,7 +132,9 @@ impl Access {
         let of_provider = |Identity { person, role }: Identity| (person.name, role, person.sub);
         let (name, role) = match credential {
             Credential::AdminSocket => ("(admin socket)", ApiRole::Operator),
-            Credential::None { is_local: true } if !settings.authentication => {
+            Credential::None { is_local: true }
+                if !settings.authentication && self.local.trusts_loopback() =>
+            {
                 ("anonymous", ApiRole::Operator)
             }
             Credential::None { .. } => ("anonymous", settings.anonymous_role?),

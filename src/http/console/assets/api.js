@@ -34,10 +34,12 @@ export class ApiError extends Error {
   /**
    * @param {number} status The HTTP status, or 0 if the node did not answer.
    * @param {string} message
+   * @param {string} [title]
    */
-  constructor(status, message) {
+  constructor(status, message, title) {
     super(message);
     this.status = status;
+    this.title = title;
   }
 }
 
@@ -93,6 +95,7 @@ export async function request(address, options) {
   throw new ApiError(
     response.status,
     error?.detail ?? error?.title ?? `The node answered with status ${response.status}.`,
+    error?.title,
   );
 }
 

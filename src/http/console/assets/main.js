@@ -4,7 +4,7 @@ import * as api from "./api.js";
 import { byId, h, patch } from "./dom.js";
 import * as format from "./format.js";
 import { healthTone } from "./health.js";
-import { beginRequestedLogin, loginPage } from "./login.js";
+import { beginRequestedLogin, hasTokenInAddress, logInWithToken, loginPage } from "./login.js";
 import { menu } from "./menu.js";
 import { LATE_MS, badge, heading, href, messageOf, notice } from "./widgets.js";
 
@@ -125,6 +125,12 @@ async function showLogin(why) {
   /** @type {HTMLElement | null} */ (main.querySelector("a, input"))?.focus();
 }
 
+function openLink() {
+  return logInWithToken().then(setSession, (error) =>
+    showLogin(error.status === 401 ? "The link is not valid for this node." : messageOf(error)),
+  );
+}
+
 let isAskingHealth = false;
 
 async function showHealth() {
@@ -204,6 +210,7 @@ byId("skip").onclick = (event) => {
   main.focus();
 };
 addEventListener("hashchange", async () => {
+  if (hasTokenInAddress()) return openLink();
   await navigate();
   /** @type {HTMLElement | null} */ (
     main.querySelector("[autofocus]") ?? main.querySelector("h1")
@@ -214,7 +221,8 @@ addEventListener(
   () => session && showLogin("Your login has ended. Log in again to continue."),
 );
 setInterval(showHealth, HEALTH_EVERY_MS);
-if (!beginRequestedLogin())
+if (hasTokenInAddress()) openLink();
+else if (!beginRequestedLogin())
   api
     .get("auth/session")
     .then(setSession, (error) => (error.status === 401 ? showLogin() : showProblem(error)));

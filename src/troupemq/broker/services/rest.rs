@@ -13,11 +13,14 @@ use tokio::sync::watch;
 
 use super::Parts;
 use crate::broker::reachable;
-use crate::config::settings::{HttpListenerKind, PersistenceMode};
+use crate::config::Config;
+use crate::config::settings::{ClientAuthentication, HttpListenerKind, PersistenceMode};
 use crate::service::{ServiceContext, StartError};
 use troupemq_admin::service::{Admin, AdminSettings};
 use troupemq_http::console::{self, Sources};
-use troupemq_http::rest::{self, Access, Api, ApiServer, Listener, LocalApi, Monitoring};
+use troupemq_http::rest::{
+    self, Access, Api, ApiServer, Listener, LocalAccess, LocalApi, LocalNode, Monitoring,
+};
 
 /// In the data directory.
 const FOLDER: &str = "admin";
@@ -67,10 +70,16 @@ pub(super) async fn start(
         tls: Some(https.tls),
     });
     let listeners: Vec<Listener> = plain.chain(secure).collect();
-    let access = Access::with_provider(
+    let addresses = listeners.iter().map(|it| it.address).chain(parts.console);
+    let access = Access::new(
         Arc::clone(&admin),
         api.access,
-        Some(oidc::provider_factory(context)),
+        LocalAccess::new(
+            context.data(),
+            mqtt_needs_login(context.config()),
+            addresses.map(|address| address.ip().is_loopback()),
+        ),
+        oidc::provider_factory(context),
     );
     let settings = reload::start(context, Arc::clone(&access));
     let is_listening = !listeners.is_empty() || parts.console.is_some();
@@ -90,7 +99,10 @@ pub(super) async fn start(
     // Without a listener, the console records nothing that its routes could show.
     modules.extend(is_listening.then_some(console));
     let local = {
-        let (admin, access, modules) = (Arc::clone(&admin), Arc::clone(&access), modules.clone());
+        let admin = Arc::clone(&admin);
+        let access = Arc::clone(&access);
+        let mut modules = modules.clone();
+        modules.push(LocalNode::routes());
         move || Api::new(admin, access, modules)
     };
     let local = LocalApi::new(local);
@@ -129,12 +141,27 @@ pub(super) async fn start(
         }
     };
     let server = server.map_err(StartError)?;
-    announce(context, &server, preferred);
+    announce(context, &server, &access, preferred);
     Ok((Some(server), local))
 }
 
+/// A required client certificate counts as a login, also without an authenticator.
+fn mqtt_needs_login(config: &Config) -> bool {
+    let mut listeners = config.loaded.settings.listeners.iter();
+    config.has_authenticator()
+        || listeners.all(|listener| {
+            (listener.tls.as_ref())
+                .is_some_and(|tls| tls.client_authentication == ClientAuthentication::Required)
+        })
+}
+
 /// Announces the server's URLs, and warns if the console did not get its `preferred` port.
-fn announce(context: &ServiceContext, server: &ApiServer, preferred: Option<SocketAddr>) {
+fn announce(
+    context: &ServiceContext,
+    server: &ApiServer,
+    access: &Access,
+    preferred: Option<SocketAddr>,
+) {
     let node = &context.config().loaded.settings;
     let has_status_page = node.http.iter().any(|http| {
         matches!(
@@ -162,7 +189,13 @@ fn announce(context: &ServiceContext, server: &ApiServer, preferred: Option<Sock
         let note = taken
             .map(|port| format!(" (port {port} is taken)"))
             .unwrap_or_default();
-        context.announce("Web console", format!("{base}/console/{note}"));
+        let login = if access.has_node_token() {
+            " (`troupemq console` prints a link that logs in)"
+        } else {
+            ""
+        };
+        access.local().set_console_url(format!("{base}/console/"));
+        context.announce("Web console", format!("{base}/console/{note}{login}"));
         if !has_status_page {
             context.announce("Status and metrics", format!("{base}/"));
         }

@@ -6,7 +6,7 @@ use std::path::Path;
 use super::files::{CA_CERTIFICATE, CA_KEY, CONFIG, PASSWORD};
 use super::{PASSWORD_LEN, random_text};
 
-const LOCAL_CONSOLE: &str = "The web console is at http://127.0.0.1:8888/console/.";
+const LOCAL_CONSOLE: &str = "For a link that opens the web console, run `troupemq console`.";
 const RENEWAL: &str = "Within two years, renew the certificates with `troupemq init renew`.";
 
 pub(super) fn local(folder: &Path) -> String {

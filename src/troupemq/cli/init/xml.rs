@@ -154,7 +154,7 @@ const SECURITY: &str = "
 
 const LOCAL_API: &str = "
     <!-- The web console, and the API that commands such as `troupemq user` call.
-         Every user of this machine can use them without a login. -->
+         The node keeps a token for them in its data directory. `troupemq console` prints a link with it. -->
     <rest-api>
         <enabled>true</enabled>
         <listeners>

@@ -12,6 +12,7 @@ use reqwest::{Certificate, Method, Url};
 use rustix::termios;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
+use troupemq_http::rest::LocalNode;
 
 use super::{Error, socket_error};
 use crate::cli::{hide_typing, write_line};
@@ -20,7 +21,9 @@ use crate::socket;
 const DEFAULT_URL: &str = "http://127.0.0.1:8888";
 const DEFAULT_ADDRESS: (Ipv4Addr, u16) = (Ipv4Addr::LOCALHOST, 8888);
 const DEFAULT_DATA: &str = "./data";
+const SOCKET_BASE: &str = "http://localhost";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The limit for a response's headers, and for each read of its body.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// For requests that last as long as their work, such as a drain or an upload.
@@ -184,18 +187,49 @@ impl Api {
                     .json(&json!({ "username": user, "password": password })),
             )?;
             api.token = login["token"].as_str().map(str::to_owned);
+        } else if is_loopback(&url) {
+            return Ok(api.or_its_socket());
         }
         Ok(api)
     }
 
     /// Ignores the environment, whose login is meant for another broker.
     pub(super) fn anonymous(base: String) -> Result<Self, Error> {
-        Ok(Self {
+        let api = Self {
             client: client(&parse_url(&base)?, None)?,
             base,
             token: None,
             socket: None,
-        })
+        };
+        Ok(api.or_its_socket())
+    }
+
+    /// Changes to the node's admin socket, if the node needs its token and this user can open the
+    /// socket. After any failure, the command's own request reports the cause.
+    fn or_its_socket(self) -> Self {
+        let find = || {
+            let request = self.request(Method::GET, "auth/session");
+            let response = request.timeout(PROBE_TIMEOUT).send().ok()?;
+            let id = response.headers().get(LocalNode::HEADER)?.to_str().ok()?;
+            let local = Self::through_socket(&LocalNode::data_directory(id)?).ok()?;
+            (local.local_node().ok()?.id == id).then_some(local)
+        };
+        match find() {
+            Some(local) => Self {
+                base: self.base,
+                ..local
+            },
+            None => self,
+        }
+    }
+
+    pub(super) fn uses_socket(&self) -> bool {
+        self.socket.is_some()
+    }
+
+    /// Only the admin socket answers this.
+    pub(super) fn local_node(&self) -> Result<LocalNode, Error> {
+        parse(&self.get(LocalNode::ROUTE)?)
     }
 
     pub(super) fn through_socket(data: &Path) -> Result<Self, Error> {
@@ -210,7 +244,7 @@ impl Api {
             .map_err(|error| Error::Failed(format!("cannot set up HTTP: {error}")))?;
         Ok(Self {
             client,
-            base: "http://localhost".to_owned(),
+            base: SOCKET_BASE.to_owned(),
             token: None,
             socket: Some(address),
         })
@@ -222,9 +256,8 @@ impl Api {
 
     /// `path` is relative to `/api/v1/`. Names in it must be encoded with [`segment`].
     pub(super) fn request(&self, method: Method, path: &str) -> RequestBuilder {
-        let request = self
-            .client
-            .request(method, format!("{}/api/v1/{path}", self.base));
+        let base = self.socket.as_ref().map_or(self.base(), |_| SOCKET_BASE);
+        let request = self.client.request(method, format!("{base}/api/v1/{path}"));
         match &self.token {
             Some(token) => request.bearer_auth(token),
             None => request,
@@ -444,14 +477,17 @@ fn builder() -> ClientBuilder {
         .timeout(SILENCE_MAX)
 }
 
-fn client(url: &Url, ca_file: Option<&Path>) -> Result<Client, Error> {
-    let mut builder = builder();
+fn is_loopback(url: &Url) -> bool {
     let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
-    if host == "localhost"
+    host == "localhost"
         || host
             .parse::<IpAddr>()
             .is_ok_and(|address| address.is_loopback())
-    {
+}
+
+fn client(url: &Url, ca_file: Option<&Path>) -> Result<Client, Error> {
+    let mut builder = builder();
+    if is_loopback(url) {
         builder = builder.no_proxy();
     }
     builder = match ca_file {

@@ -13,7 +13,7 @@ use troupemq_http::console::model::decode_payload;
 pub(in crate::cli) struct Payloads(Lines<BufReader<Response>>);
 
 impl Payloads {
-    /// `None` if the node does not answer, or wants a login.
+    /// `None` if the node does not answer, or wants the login of a configured user.
     pub(in crate::cli) fn subscribe(address: SocketAddr, filter: &str) -> Option<Self> {
         let api = Api::anonymous(format!("http://{address}")).ok()?;
         let request = api.request(Method::GET, "mqtt/subscribe");
