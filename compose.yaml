@@ -11,9 +11,10 @@
 # Ports on 127.0.0.1: MQTT 1883, 1884 and 1885; status page and metrics 8080, 8081 and 8082.
 # The console is at http://127.0.0.1:8888/console/. Log in as admin, with the password compose-try-out-only.
 #
-# To require logins, start only the nodes, and add the first device in the console:
+# To require logins, set your own secret and password, start only the nodes, and add the first device in the console:
 #
-#   TROUPEMQ_CONFIG=secure TROUPEMQ_CONSOLE_PASSWORD=... docker compose up --build node1 node2 node3
+#   export TROUPEMQ_CONFIG=secure TROUPEMQ_CONSOLE_PASSWORD=... TROUPEMQ_CLUSTER_SECRET=...
+#   docker compose up --build node1 node2 node3
 #
 # To store all messages in PostgreSQL:
 #
@@ -39,7 +40,7 @@ x-node: &node
   environment:
     TROUPEMQ_CLUSTER: "true"
     TROUPEMQ_EXPECTED_NODES: "3"
-    # The default secret is public. Set your own if others can reach the network.
+    # The default secret is public, so a node that requires logins refuses it.
     TROUPEMQ_CLUSTER_SECRET: ${TROUPEMQ_CLUSTER_SECRET:-compose-try-out-only-not-a-secret}
     HIVEMQ_DNS_DISCOVERY_ADDRESS: troupemq
     TROUPEMQ_CONSOLE_PASSWORD: ${TROUPEMQ_CONSOLE_PASSWORD:-}
@@ -96,12 +97,12 @@ services:
   # The nodes do not wait for it: they queue the messages until it is up.
   postgresql:
     profiles: [postgresql]
-    image: postgres:17
+    image: postgres:18
     restart: unless-stopped
     environment:
       POSTGRES_USER: troupemq
       POSTGRES_PASSWORD: *postgresql-password
-    volumes: ["postgresql:/var/lib/postgresql/data"]
+    volumes: ["postgresql:/var/lib/postgresql"]
 
 volumes:
   node1:

@@ -24,7 +24,7 @@
         <bind-address>127.0.0.1</bind-address>
     </http>
 
-    <!-- The REST API and the web console. On the loopback interface they need no login. -->
+    <!-- The REST API and the web console. On the loopback interface they need no login, as long as MQTT needs none. -->
     <rest-api>
         <enabled>true</enabled>
         <listeners>

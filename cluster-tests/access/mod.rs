@@ -10,4 +10,5 @@ mod permission_cases;
 mod permissions;
 mod sso;
 mod tenants;
+mod unverified_names;
 pub mod users;

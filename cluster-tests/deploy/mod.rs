@@ -3,6 +3,7 @@
 mod containers;
 mod examples;
 mod first_connection;
+mod image_files;
 mod install;
 pub mod kubernetes;
 mod migration;

@@ -263,6 +263,12 @@ impl Node {
         self.home.join("data")
     }
 
+    /// The token that the node keeps if its REST API has no users and MQTT needs a login.
+    pub fn api_token(&self) -> Option<String> {
+        let token = fs::read_to_string(self.data().join("api-token")).ok()?;
+        Some(token.trim().to_owned())
+    }
+
     pub fn addresses(&self) -> Addresses {
         self.addresses
             .unwrap_or_else(|| panic!("{} is not ready", self.name))

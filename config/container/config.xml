@@ -1,7 +1,7 @@
 <?xml version="1.0" encoding="UTF-8"?>
 <!-- The container image's configuration. Mount your own file over it, or set these variables:
 
-     HIVEMQ_ALLOW_ALL_CLIENTS       false: require credentials, overriding the setting below
+     HIVEMQ_ALLOW_ALL_CLIENTS       true: admit every client, without a login
      TROUPEMQ_CLUSTER               true: run as a cluster node
 
      A cluster also needs these, with the same values on all nodes:
@@ -32,10 +32,12 @@
     </http>
 
     <security>
-        <!-- Matches HiveMQ's image. -->
-        <allow-anonymous>
-            <enabled>true</enabled>
-        </allow-anonymous>
+        <!-- Add users with `troupemq user add`. -->
+        <authentication>
+            <built-in>
+                <unless-allow-all-clients>true</unless-allow-all-clients>
+            </built-in>
+        </authentication>
     </security>
 
     <cluster>

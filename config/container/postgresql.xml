@@ -1,5 +1,5 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- Like config.xml, but stores all messages and connection events in the PostgreSQL server of compose.yaml.
+<!-- Admits every client, and stores all messages and connection events in the PostgreSQL server of compose.yaml.
      Its password is in POSTGRESQL_PASSWORD. -->
 <hivemq>
     <listeners>
@@ -21,7 +21,6 @@
     </http>
 
     <security>
-        <!-- Matches HiveMQ's image. -->
         <allow-anonymous>
             <enabled>true</enabled>
         </allow-anonymous>

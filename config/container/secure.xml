@@ -1,5 +1,5 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- Like config.xml, but no client can connect until a user is added in the console on port 8888.
+<!-- Like config.xml, but with the console on port 8888, where you can add users.
      Log in there as admin, with the password in TROUPEMQ_CONSOLE_PASSWORD. -->
 <hivemq>
     <listeners>

@@ -1,5 +1,5 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- Like config.xml, but with $cluster-events and the console on port 8888. It is the config.xml of compose.yaml's image.
+<!-- The config.xml of compose.yaml's image. It admits every client, and has $cluster-events and the console on port 8888.
      Log in there as admin, with the password in TRIAL_CONSOLE_PASSWORD. -->
 <hivemq>
     <listeners>
@@ -21,7 +21,6 @@
     </http>
 
     <security>
-        <!-- Matches HiveMQ's image. -->
         <allow-anonymous>
             <enabled>true</enabled>
         </allow-anonymous>

@@ -463,11 +463,11 @@ fn the_shipped_files_without_a_login_refuse_the_web_pages_of_other_sites() {
         let listeners = &config.loaded.settings.listeners;
         let origins = &listeners[1].allowed_origins;
         assert!(
-            origins.allows("http://localhost:5173", "localhost"),
+            origins.allows("http://localhost:5173", "localhost", ""),
             "{name}"
         );
         assert!(
-            !origins.allows("https://example.com", "localhost"),
+            !origins.allows("https://example.com", "localhost", ""),
             "{name}"
         );
     }

@@ -58,6 +58,7 @@ pub use placeholder::is_column_placeholder;
 pub use reference::{AddedChapter, COMMAND as REFERENCE_COMMAND};
 pub use render::{must_agree, render};
 pub use schema::{CustomSection, Rule, Schema, Section, View};
+pub use sections::authentication::has_built_in_users;
 pub use sections::listeners::TopicGrammar;
 pub use sections::mqtt::Backpressure;
 pub use sections::resources::{MemoryMark, ResourceSettings};

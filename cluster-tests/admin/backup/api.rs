@@ -63,8 +63,12 @@ pub fn request(node: &Node, method: &str, path: &str, body: &[u8]) -> (u16, Vec<
     let port = port_of(node);
     let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
     stream.set_read_timeout(Some(JOB)).unwrap();
+    let token = node
+        .api_token()
+        .map(|token| format!("Authorization: Bearer {token}\r\n"))
+        .unwrap_or_default();
     let headers = format!(
-        "Host: 127.0.0.1:{port}\r\nConnection: close\r\nContent-Type: application/octet-stream\r\nContent-Length: {}",
+        "Host: 127.0.0.1:{port}\r\n{token}Connection: close\r\nContent-Type: application/octet-stream\r\nContent-Length: {}",
         body.len()
     );
     stream

@@ -6,7 +6,7 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 use troupemq_mqtt::QoS;
 
-use super::{add_api, get};
+use super::{ANONYMOUS_VIEWERS, add_api, get};
 use crate::harness::client::{Client, Options, publish};
 use crate::harness::config::Config;
 use crate::harness::jobs::refuse;
@@ -38,7 +38,7 @@ async fn an_expired_certificate_failed_logins_and_a_slow_receiver_are_listed() {
         more: format!("<security>{}</security>", rbac.element()),
         ..Config::default()
     };
-    let api = add_api(&mut config, "");
+    let api = add_api(&mut config, ANONYMOUS_VIEWERS);
     let mut node = Node::ready(config);
     let listed = |kind: &str| -> Option<Value> {
         get(api, "management/overview")["attention"]

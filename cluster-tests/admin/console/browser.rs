@@ -14,8 +14,8 @@ use crate::harness::config::Config;
 use crate::harness::kit::queue_full_at;
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
-use crate::harness::repository;
-use crate::harness::script::interop_skipped;
+use crate::harness::script::{interop_skipped, run};
+use crate::harness::{SOON, program, repository};
 use crate::integrations::webhook::receiver::Receiver;
 use crate::mqtt::interop::javascript::modules;
 
@@ -49,16 +49,38 @@ async fn an_operator_adds_the_first_device_and_diagnoses_it_in_chromium() {
     passes("access_checks.mjs", api, &mut [Node::ready(config)]).await;
 }
 
-async fn passes(script: &str, api: SocketAddr, nodes: &mut [Node]) {
+#[tokio::test(flavor = "multi_thread")]
+async fn the_link_with_the_token_of_a_node_opens_the_console_in_chromium() {
+    if interop_skipped("the console in Chromium") {
+        return;
+    }
+    let _permit = acquire(Weight::Cluster);
+    let mut config = Config {
+        more: "<security><authentication><built-in/></authentication></security>".to_owned(),
+        ..Config::default()
+    };
+    let api = add_api(&mut config, "");
+    let node = Node::ready(config);
+    let mut console = std::process::Command::new(program());
+    let link = run(console.args(["console", "--data"]).arg(node.data()), SOON).stdout;
+    let mut script = script_command("token_checks.mjs", api);
+    drive(script.env("CONSOLE_LINK", link.trim()), &mut [node]).await;
+}
+
+fn script_command(script: &str, api: SocketAddr) -> Command {
     let mut command = Command::new("node");
     command.env("NODE_PATH", modules()).arg(
         repository()
             .join("cluster-tests/admin/console/browser")
             .join(script),
     );
+    command.arg(format!("http://{api}"));
     command
-        .arg(format!("http://{api}"))
-        .args(nodes.iter().map(|node| format!("mqtt://{}", node.mqtt())));
+}
+
+async fn passes(script: &str, api: SocketAddr, nodes: &mut [Node]) {
+    let mut command = script_command(script, api);
+    command.args(nodes.iter().map(|node| format!("mqtt://{}", node.mqtt())));
     drive(&mut command, nodes).await;
 }
 

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use super::{add_api, get};
+use super::{ANONYMOUS_VIEWERS, add_api, get};
 use crate::harness::client::{Client, Options};
 use crate::harness::config::Config;
 use crate::harness::node::Node;
@@ -19,7 +19,7 @@ fn a_role_with_a_wrong_placeholder_is_refused_or_gets_a_warning() {
             .to_owned(),
         ..Config::default()
     };
-    let api = add_api(&mut config, "");
+    let api = add_api(&mut config, ANONYMOUS_VIEWERS);
     let node = Node::ready(config);
     let banner = node.stdout();
     let file = banner

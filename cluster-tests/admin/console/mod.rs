@@ -23,6 +23,8 @@ use crate::integrations::webhook::receiver::Receiver;
 
 const OPERATOR_TOKEN: &str = "an-operator-token-for-tests";
 const VIEWER_TOKEN: &str = "a-viewer-token-for-tests";
+/// Lets [`get`] read from a node whose MQTT clients must log in.
+const ANONYMOUS_VIEWERS: &str = "<auth><anonymous-role>viewer</anonymous-role></auth>";
 
 /// The operator `ann`, the viewer `vic`, and a token for each role.
 fn accounts() -> String {

@@ -7,7 +7,7 @@ use rustix::process::Signal;
 use serde_json::json;
 use troupemq_mqtt::QoS;
 
-use super::{add_api, get, trio_with_api};
+use super::{ANONYMOUS_VIEWERS, add_api, get, trio_with_api};
 use crate::harness::client::{Client, Options};
 use crate::harness::config::Config;
 use crate::harness::kit::queue_full_at;
@@ -37,7 +37,7 @@ async fn short_connections_and_refusals_show_as_rates() {
         more: format!("<security>{}</security>", rbac.element()),
         ..Config::default()
     };
-    let api = add_api(&mut config, "");
+    let api = add_api(&mut config, ANONYMOUS_VIEWERS);
     let node = Node::ready(config);
     let shows = |column: &str| {
         let series = get(api, "management/samples?seconds=60");

@@ -70,7 +70,8 @@ pub struct Api {
 }
 
 impl Api {
-    /// A client for the first API listener in the node's start banner.
+    /// A client for the first API listener in the node's start banner, with the node's own token if
+    /// it has one.
     pub fn of(node: &Node) -> Self {
         let url = |line: &str| {
             Some(
@@ -87,7 +88,7 @@ impl Api {
         Self {
             base,
             client: http_client().tls_certs_only([]).build().expect("a client"),
-            token: None,
+            token: node.api_token(),
         }
     }
 

@@ -8,6 +8,7 @@ mod findings;
 mod limits;
 mod management;
 mod messages;
+mod node_token;
 mod openapi;
 mod paging;
 mod reload;

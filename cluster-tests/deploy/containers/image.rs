@@ -110,8 +110,8 @@ fn invalid_variables_are_reported_before_the_start() {
     };
     let cases: [(&[&str], &str); 4] = [
         (
-            &["HIVEMQ_ALLOW_ALL_CLIENTS=false"],
-            "which other machines can reach, but no authenticator",
+            &["HIVEMQ_ALLOW_ALL_CLIENTS=yes"],
+            "environment variable HIVEMQ_ALLOW_ALL_CLIENTS: found \"yes\"; allowed: true or false",
         ),
         (
             &[
@@ -217,6 +217,7 @@ async fn a_container_needs_no_privileges_reports_its_health_and_keeps_its_sessio
         "--security-opt",
         "no-new-privileges",
     ]);
+    arguments.extend(["--env", "HIVEMQ_ALLOW_ALL_CLIENTS=true"]);
     arguments.extend(["--health-interval", "1s", IMAGE]);
     engine.docker(&arguments);
     wait_ready(engine, lone.name);

@@ -102,6 +102,7 @@ impl Pods {
             "ALL",
         ]);
         for variable in [
+            "HIVEMQ_ALLOW_ALL_CLIENTS=true",
             "TROUPEMQ_CLUSTER=true",
             "TROUPEMQ_CLUSTER_SECRET=a-secret-of-the-tests",
             &discovery,

@@ -138,8 +138,8 @@ pub(super) fn section() -> Section {
 
 /// Reads `allow-anonymous` and applies `HIVEMQ_ALLOW_ALL_CLIENTS`.
 ///
-/// Unlike other variables, `false` overrides the file. The image's default file allows anonymous
-/// clients, and an operator who sets the variable expects it to keep them out.
+/// Unlike other variables, `false` overrides the file, because an operator who sets it expects it to
+/// keep anonymous clients out.
 pub(super) fn allow_anonymous(security: &View<'_>) -> bool {
     let element = security.at("allow-anonymous/enabled");
     let written = security.flag("allow-anonymous/enabled");
@@ -184,7 +184,7 @@ pub(super) fn read(
     let element = authentication.at("file-rbac");
     let file_rbac = folder(&element)
         .map(|folder| file_rbac(&element, &folder, client_certificate.is_some(), listeners));
-    let has_users = file_rbac.is_some() || is_enabled(authentication, "built-in");
+    let has_users = file_rbac.is_some() || has_built_in_users(authentication);
     let certificate_allows_all = client_certificate.is_some()
         && !has_users
         && without_permissions::allows_all(&certificate, "add <built-in/> to <authentication>");
@@ -209,6 +209,16 @@ fn is_enabled(parent: &View<'_>, relative: &str) -> bool {
     custom(parent, relative).is_some_and(|section| section.flag("enabled"))
 }
 
+/// Whether `<built-in>` is in effect. `view` is any view of the document.
+pub fn has_built_in_users(view: &View<'_>) -> bool {
+    let allows_all = environment::ALLOW_ALL_CLIENTS
+        .value(view)
+        .is_some_and(|value| value.eq_ignore_ascii_case("true"));
+    custom(&view.document(), "security/authentication/built-in").is_some_and(|users| {
+        users.flag("enabled") && !(allows_all && users.flag("unless-allow-all-clients"))
+    })
+}
+
 /// Returns `<http><authorize>`, if it is in effect.
 pub(crate) fn authorize<'a>(root: &View<'a>) -> Option<View<'a>> {
     custom(
@@ -220,12 +230,13 @@ pub(crate) fn authorize<'a>(root: &View<'a>) -> Option<View<'a>> {
 fn others(root: &View<'_>) -> Vec<&'static str> {
     let only_authorizes =
         authorize(root).is_some() && custom(root, "security/authentication/http/url").is_none();
-    let enabled = ["built-in", "postgresql", "http"]
+    let enabled = ["postgresql", "http"]
         .into_iter()
         .filter(|name| *name != "http" || !only_authorizes)
         .filter(|name| is_enabled(root, &format!("security/authentication/{name}")));
     let has_policy = root.at("mosquitto-access/policy").exists();
-    enabled
+    (has_built_in_users(root).then_some("built-in").into_iter())
+        .chain(enabled)
         .chain(has_policy.then_some("mosquitto-access"))
         .collect()
 }

@@ -84,7 +84,7 @@ pub(super) const LOG_FOLDER: Variable = sets(
 pub(super) const REST_API_ENABLED: Variable = sets(
     "HIVEMQ_REST_API_ENABLED",
     "rest-api",
-    "`true` opens the REST API port on all interfaces, with a warning. Other machines get only metrics and health.",
+    "`true` opens the REST API port on all interfaces, with a warning. Other machines need the [node's token](rest-api.md#access).",
 );
 pub(super) const CLUSTER_SECRET: Variable = sets(
     "TROUPEMQ_CLUSTER_SECRET",

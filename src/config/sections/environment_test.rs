@@ -265,7 +265,7 @@ fn the_rest_api_has_the_port_of_the_image_unless_the_file_speaks_of_it() {
         [(HttpListenerKind::RestApi, "0.0.0.0".to_owned(), 8888)]
     );
     assert!(
-        reported.len() == 1 && reported[0].contains("port 8888 serves only metrics and health"),
+        reported.len() == 1 && reported[0].contains("port 8888 has no TLS"),
         "{reported:?}"
     );
     assert_eq!(listeners("", "false"), (Vec::new(), Vec::new()));

@@ -225,7 +225,7 @@ fn rest_api_from_environment(view: &View<'_>) -> Option<HttpListenerSettings> {
     let bind_address = Ipv4Addr::UNSPECIFIED.into();
     let port = REST_API_PORT;
     let message = format!(
-        "port {port} serves only metrics and health to other machines; add <rest-api> with users or tokens"
+        "port {port} has no TLS, and other machines need the node's own token; add <rest-api> with HTTPS and users"
     );
     variable.report(view, Level::Warning, &message);
     view.listens_on(bind_address, port);

@@ -18,6 +18,7 @@ pub(crate) mod mqtt;
 pub(crate) mod node_tls;
 pub(crate) mod oidc;
 pub(crate) mod persistence;
+pub(crate) mod public_secrets;
 pub(crate) mod resources;
 pub(crate) mod rest_api;
 pub(crate) mod restrictions;
@@ -102,14 +103,18 @@ pub(crate) fn finish(root: &View<'_>, settings: &mut Settings) {
         listeners,
         security,
         mosquitto_access,
+        cluster,
         ..
     } = settings;
     exposure::check(root, security);
+    if security.authentication.has_authenticator() {
+        public_secrets::check(root, cluster);
+    }
     for listener in &mut *listeners {
         if listener.kind != ListenerKind::Tcp
             && exposure::needs_no_secret(security, mosquitto_access, listener)
         {
-            listener.allowed_origins.restrict(listener.bind_address);
+            listener.allowed_origins.restrict();
         }
     }
     topic_access::warn_of_unverified_names(root, listeners, |listener| {

@@ -29,7 +29,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     ),
     (
         "Operate a cluster",
-        &["top", "health", "cluster", "backup", "storage"],
+        &["console", "top", "health", "cluster", "backup", "storage"],
     ),
     (
         "Connect other systems",

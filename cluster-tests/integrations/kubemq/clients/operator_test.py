@@ -13,7 +13,8 @@ from kit import SOON, Case, pb, until
 def api(method, path, body=None):
     data = None if body is None else json.dumps(body).encode()
     url = os.environ["KUBEMQ_API"] + (path if path.startswith("/") else f"/api/v1/{path}")
-    with urllib.request.urlopen(urllib.request.Request(url, data, {"Content-Type": "application/json"}, method=method)) as answer:
+    headers = {"Content-Type": "application/json", "Authorization": f"Bearer {os.environ['KUBEMQ_API_TOKEN']}"}
+    with urllib.request.urlopen(urllib.request.Request(url, data, headers, method=method)) as answer:
         return json.loads(answer.read() or "null")
 
 

@@ -1,7 +1,5 @@
 //! `<allowed-origins>`: the web pages that may connect to a WebSocket listener.
 
-use std::net::IpAddr;
-
 use crate::schema::View;
 use crate::web;
 
@@ -11,19 +9,25 @@ pub enum AllowedOrigins {
     /// Every client needs a password or token, which the page of another site does not have.
     #[default]
     All,
-    /// Pages on loopback, and on the host that the client connects to.
+    /// Pages on loopback, and on the host that the client connects to. In a browser, a DNS name
+    /// counts only with HTTPS: another site can make its name resolve to this node, but cannot show a
+    /// certificate here.
     OwnHost,
-    /// The same, but that host counts only with HTTPS. Another site can make its name resolve to a
-    /// loopback address, but cannot show a certificate there.
-    SecureOwnHost,
     /// The entries of `<allowed-origins>`.
     Listed(Vec<String>),
 }
 
 impl AllowedOrigins {
-    /// Whether a WebSocket upgrade may have this `Origin` header, with this `Host` header.
-    pub fn allows(&self, header: &str, host: &str) -> bool {
-        let is_own = || web::has_host(header, host);
+    /// Whether a WebSocket upgrade may have this `Origin` header, with these `Host` and `User-Agent`
+    /// headers.
+    pub fn allows(&self, header: &str, host: &str, user_agent: &str) -> bool {
+        // Libraries such as Paho send the broker's own name as the origin. Every browser sends this
+        // word, and a page cannot change the headers of a WebSocket.
+        let may_be_rebound = || {
+            user_agent.contains("Mozilla/")
+                && !header.starts_with("https://")
+                && web::foreign_host(&[], host).is_some()
+        };
         let matches = |entry: &String| match entry.as_str() {
             "*" => true,
             web::LOOPBACK => web::is_loopback(header),
@@ -31,22 +35,17 @@ impl AllowedOrigins {
         };
         match self {
             Self::All => true,
-            Self::OwnHost => web::is_loopback(header) || is_own(),
-            Self::SecureOwnHost => {
-                web::is_loopback(header) || (header.starts_with("https://") && is_own())
+            Self::OwnHost => {
+                web::is_loopback(header) || (web::has_host(header, host) && !may_be_rebound())
             }
             Self::Listed(entries) => entries.iter().any(matches),
         }
     }
 
     /// Refuses the pages of other sites by default, because a client needs no password or token.
-    pub(crate) fn restrict(&mut self, bind_address: IpAddr) {
+    pub(crate) fn restrict(&mut self) {
         if *self == Self::All {
-            *self = if bind_address.is_loopback() {
-                Self::SecureOwnHost
-            } else {
-                Self::OwnHost
-            };
+            *self = Self::OwnHost;
         }
     }
 

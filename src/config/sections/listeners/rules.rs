@@ -162,7 +162,7 @@ fn own_rules() -> [Rule; 12] {
             "an origin such as `https://app.example.com`, `loopback` for all pages on `localhost` or a loopback address, or `*`",
         )
         .repeated()
-        .if_absent("all, if clients need a password or token; otherwise loopback and the listener's own host")
+        .if_absent("all, if clients need a password or token; otherwise loopback, and the listener's own host with HTTPS or as an IP address")
         .each(WEBSOCKET),
         Rule::number(
             "*/ping-interval",

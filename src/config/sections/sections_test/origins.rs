@@ -48,7 +48,7 @@ fn only_a_listener_that_needs_a_password_or_token_allows_other_sites() {
     ] {
         let origins = origins("127.0.0.1", inside, &more);
         assert_eq!(
-            origins.allows("https://other.example", "localhost"),
+            origins.allows("https://other.example", "localhost", ""),
             is_allowed,
             "{inside}{more}"
         );
@@ -57,8 +57,9 @@ fn only_a_listener_that_needs_a_password_or_token_allows_other_sites() {
 
 #[test]
 fn pages_on_loopback_and_on_the_own_host_need_no_list() {
-    let listeners =
-        ["0.0.0.0", "127.0.0.1"].map(|address| origins(address, "", &nest("security", ANONYMOUS)));
+    let listener = origins("0.0.0.0", "", &nest("security", ANONYMOUS));
+    // Paho sends none.
+    let user_agents = ["", "Mozilla/5.0 (X11; Linux x86_64)"];
     for (origin, host, expected) in [
         ("http://localhost:3000", "broker.example:8000", [true, true]),
         (
@@ -71,7 +72,8 @@ fn pages_on_loopback_and_on_the_own_host_need_no_list() {
             "broker.example:8000",
             [true, false],
         ),
-        ("http://[2001:db8::1]", "[2001:db8::1]:8000", [true, false]),
+        ("http://[2001:db8::1]", "[2001:db8::1]:8000", [true, true]),
+        ("http://192.0.2.7", "192.0.2.1:8000", [false, false]),
         (
             "https://broker.example.org",
             "broker.example",
@@ -80,7 +82,7 @@ fn pages_on_loopback_and_on_the_own_host_need_no_list() {
         ("null", "broker.example", [false, false]),
         ("file://", "", [false, false]),
     ] {
-        let allowed = listeners.each_ref().map(|it| it.allows(origin, host));
+        let allowed = user_agents.map(|it| listener.allows(origin, host, it));
         assert_eq!(allowed, expected, "{origin}");
     }
 }

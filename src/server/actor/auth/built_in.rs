@@ -8,7 +8,7 @@ use super::remote::{RemoteAnswer, RemoteAuthenticator};
 use crate::auth::built_in::AccessRecords;
 use crate::auth::{Refusal, Request, Verdict};
 use crate::cluster::Cluster;
-use crate::config::{CustomSection, Rule, Section, View};
+use crate::config::{CustomSection, Rule, Section, View, has_built_in_users};
 use crate::replica::access::SHARD;
 
 /// How long a login waits for the replica, as long as a CONNECT waits for a starting node.
@@ -37,6 +37,11 @@ impl CustomSection for BuiltInSettings {
                 true,
                 "Checks logins against the cluster's own users, if `<built-in>` is present.",
             ),
+            Rule::flag(
+                "unless-allow-all-clients",
+                false,
+                "Turns the users off if `HIVEMQ_ALLOW_ALL_CLIENTS` is `true`. The container image's file sets it.",
+            ),
             Rule::number(
                 "password-iterations",
                 1..=1_000_000,
@@ -55,9 +60,15 @@ impl CustomSection for BuiltInSettings {
     }
 
     fn read(built_in: &View<'_>) -> Self {
+        let is_on = has_built_in_users(built_in);
+        if is_on && built_in.flag("unless-allow-all-clients") {
+            built_in.info(
+                "clients need a login; run `troupemq role set` and `troupemq user add` in this container, or start it with \
+                 HIVEMQ_ALLOW_ALL_CLIENTS=true to admit everyone",
+            );
+        }
         Self {
-            iterations: built_in
-                .flag("enabled")
+            iterations: is_on
                 .then(|| built_in.get("password-iterations"))
                 .and_then(NonZeroU32::new),
         }

@@ -15,7 +15,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio_tungstenite::tungstenite::handshake::server::{ErrorResponse, Request, Response};
 use tokio_tungstenite::tungstenite::http::{
     HeaderValue, StatusCode,
-    header::{HOST, ORIGIN, SEC_WEBSOCKET_PROTOCOL},
+    header::{HOST, ORIGIN, SEC_WEBSOCKET_PROTOCOL, USER_AGENT},
 };
 use tokio_tungstenite::tungstenite::protocol::WebSocketConfig;
 use tokio_tungstenite::{accept_hdr_async_with_config, tungstenite};
@@ -61,15 +61,13 @@ pub(super) async fn upgrade<S: AsyncRead + AsyncWrite + Unpin>(
             .get_all(ORIGIN)
             .iter()
             .map(|value| String::from_utf8_lossy(value.as_bytes()));
-        let host = request
-            .headers()
-            .get(HOST)
-            .and_then(|host| host.to_str().ok());
-        if let Some(origin) = origins.find(|origin| {
-            !settings
-                .allowed_origins
-                .allows(origin, host.unwrap_or_default())
-        }) {
+        let [host, user_agent] = [HOST, USER_AGENT].map(|name| {
+            let value = request.headers().get(name);
+            String::from_utf8_lossy(value.map(HeaderValue::as_bytes).unwrap_or_default())
+        });
+        if let Some(origin) =
+            origins.find(|origin| !settings.allowed_origins.allows(origin, &host, &user_agent))
+        {
             return Err(refuse_origin(&origin));
         }
         answer(request, response, endpoint)

@@ -8,6 +8,7 @@ mod channel;
 mod client;
 pub mod cluster;
 mod connector;
+mod console;
 mod diagnosis;
 mod download;
 mod management;
@@ -57,6 +58,8 @@ pub enum RemoteCommand {
     Sub(messages::SubArgs),
     /// Watch the cluster's nodes, rates and failovers
     Top(top::TopArgs),
+    /// Print a link that opens the web console, with the node's token if it needs one
+    Console(console::ConsoleArgs),
     /// List the subscriptions of all clients, or those that overlap a topic filter
     Subscriptions(subscriptions::SubscriptionsArgs),
     /// List shared subscriptions, and inspect or purge one
@@ -108,6 +111,7 @@ impl RemoteCommand {
             Self::Pub(arguments) => messages::publish(&arguments),
             Self::Sub(arguments) => messages::subscribe(&arguments),
             Self::Top(arguments) => top::run(&arguments),
+            Self::Console(arguments) => console::run(&arguments),
             Self::Subscriptions(arguments) => subscriptions::search(&arguments),
             Self::Shared(arguments) => subscriptions::shared(&arguments),
             Self::Connector(arguments) => connector::run(&arguments),

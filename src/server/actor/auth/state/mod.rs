@@ -6,3 +6,4 @@ pub mod flapping;
 pub mod operator_bans;
 pub(crate) mod tenant_connects;
 pub(crate) mod topic_access;
+mod unverified_names;

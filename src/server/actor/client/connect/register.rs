@@ -44,11 +44,13 @@ impl Client {
         };
         self.warn_of_nested_name();
         let node = self.local.node();
-        let checks_owner = self.rules().ownership.is_enabled && node.auth_service().is_some();
+        let mut checks_owner = self.rules().ownership.is_enabled && node.auth_service().is_some();
         if checks_owner && self.principal.user_name().is_none() {
             // Nobody has verified the name in CONNECT, so it must not stand for the session's
             // owner.
-            registration.username = None;
+            checks_owner = !registration.username.take().is_some_and(|name| {
+                node.has_unverified_session(&registration.client_id, &name, &self.accepted)
+            });
         }
         let identity = self.identity_of(&registration);
         let Some(charge) = self.reserve_session(&registration, &identity) else {
