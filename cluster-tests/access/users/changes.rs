@@ -431,7 +431,9 @@ async fn a_grpc_stream_ends_with_its_user_and_dead_letters_go_back() {
     let small_batches = "<queues><max-number-of-messages>3</max-number-of-messages></queues>";
     let (node, api) = node(|config| crate::integrations::kubemq::enable(config, small_batches, ""));
     put_role(&api, "all", &["#"]).await;
-    crate::integrations::kubemq::passes("operator_test", &[node], &[("KUBEMQ_API", api.base)]);
+    let token = api.token.unwrap();
+    let variables = [("KUBEMQ_API", api.base), ("KUBEMQ_API_TOKEN", token)];
+    crate::integrations::kubemq::passes("operator_test", &[node], &variables);
 }
 
 #[tokio::test]
