@@ -259,6 +259,10 @@ fn values_that_cannot_work_are_refused_with_a_message_that_helps() {
             "port 8888 is used by both sse and restApi.port",
         ),
         (
+            "queueGracePeriodSeconds: null",
+            "missing property 'queueGracePeriodSeconds'",
+        ),
+        (
             "authentication: {generatedUser: false}",
             "no client could connect",
         ),

@@ -191,7 +191,7 @@ fn the_grace_period_joins_the_extra_configuration_unless_that_has_one() {
     let longer = queues("<max-queue-size>5000</max-queue-size>");
     let cases = [
         ("0", "<!-- <mqtt> -->".to_owned(), 0),
-        ("null", "<mqtt/>".to_owned(), 300),
+        ("300", "<mqtt/>".to_owned(), 300),
         ("300", "<mqtt><keep-alive/></mqtt>".to_owned(), 300),
         ("300", "<mqtt><queued-messages/></mqtt>".to_owned(), 300),
         ("600", longer, 600),

@@ -5,9 +5,7 @@ use serde_json::json;
 use super::manifest::{element, list, text};
 use super::pod::Pod;
 use super::sets::{one, rendered};
-use super::tools::{chart, succeeded, tools};
-use crate::harness::SOON;
-use crate::harness::script::run;
+use super::tools::tools;
 use crate::mqtt::transports::pki::Pki;
 
 #[test]
@@ -188,53 +186,5 @@ fn every_listener_gets_the_mount_point_and_single_sign_on_reaches_its_provider()
     assert_eq!(
         egress[2]["ports"],
         json!([{"port": 443, "protocol": "TCP"}, {"port": 8443, "protocol": "TCP"}])
-    );
-}
-
-/// `helm upgrade --reuse-values` renders the chart with the previous chart's values.
-#[test]
-fn the_chart_works_without_the_defaults_of_the_services() {
-    let Some(tools) = tools("older values") else {
-        return;
-    };
-    let absent = [
-        "kafka",
-        "bridge",
-        "mongodb",
-        "postgresql",
-        "authentication.postgresql",
-        "addons.presence",
-        "addons.sparkplug",
-        "webhooks",
-        "sse",
-        "kubemq",
-        "restApi",
-        "tenants",
-        "authentication.onDeniedPublish",
-        "podSecurityContext",
-        "securityContext",
-        "commonLabels",
-        "requireExistingSecrets",
-        "authentication.generatedUser",
-        "service.nodePorts",
-    ]
-    .map(|name| format!("{name}=null"))
-    .join(",");
-    let render = |more: &[&str]| {
-        let mut command = tools.command("helm");
-        command.args(["template", "troupemq"]).arg(chart()).args([
-            "--set",
-            "cluster.existingSecret=a,authentication.existingSecret=b",
-        ]);
-        succeeded("helm template", run(command.args(more), SOON))
-    };
-    assert_eq!(render(&["--set", &absent]), render(&[]));
-    let without_ports = render(&[
-        "--set",
-        "sse.enabled=true,sse.port=null,restApi.enabled=true,restApi.port=null",
-    ]);
-    assert!(
-        without_ports.contains("containerPort: 8090")
-            && without_ports.contains("containerPort: 8888")
     );
 }

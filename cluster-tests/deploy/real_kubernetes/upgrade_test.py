@@ -77,8 +77,7 @@ class Upgrade(ReleaseTest):
             self.assertIn("4321", self.release.get("configmap", "troupemq-config")["data"]["config.xml"])
             self.release.helm("rollback", "troupemq", "1")
             self.release.wait_ready()
-            # `--reuse-values` also keeps the old chart's defaults, so the new values are missing.
-            self.release.helm("upgrade", "troupemq", CHART, "--reuse-values", values={"image": image_values(IMAGE)})
+            self.release.upgrade({"image": image_values(IMAGE)})
             self.release.wait_rollout()
         self.assertEqual({pod["spec"]["containers"][0]["image"] for pod in self.release.pods().values()}, {IMAGE})
         self.assertEqual(self.release.status()["cluster_id"], cluster_id)

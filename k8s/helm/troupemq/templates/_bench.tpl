@@ -2,7 +2,7 @@
 
 {{/* The first client listener, which is a plaintext one unless the client needs a certificate. */}}
 {{- define "troupemq.benchListener" -}}
-{{- $settings := .Values.tests | default dict }}
+{{- $settings := .Values.tests }}
 {{- $ports := include "troupemq.clientPorts" . | fromYamlArray }}
 {{- $listener := first $ports | default dict }}
 {{- if and .Values.tls.enabled $settings.certificateSecret }}
@@ -13,7 +13,7 @@
 
 {{/* The Secret with the login, if the chart knows one. */}}
 {{- define "troupemq.benchLogin" -}}
-{{- $settings := .Values.tests | default dict }}
+{{- $settings := .Values.tests }}
 {{- $settings.loginSecret | default (ternary (include "troupemq.usersSecret" .) "" (not (empty (include "troupemq.hasUsers" .)))) }}
 {{- end -}}
 
@@ -21,7 +21,7 @@
 {{- define "troupemq.benchPod" -}}
 {{- $pod := index . 1 }}
 {{- with index . 0 }}
-{{- $settings := .Values.tests | default dict }}
+{{- $settings := .Values.tests }}
 {{- $listener := include "troupemq.benchListener" . | fromYaml }}
 {{- $login := include "troupemq.benchLogin" . -}}
 apiVersion: v1

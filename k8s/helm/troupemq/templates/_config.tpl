@@ -44,7 +44,7 @@ with your own users or authenticators, so those get the minimum.
 
 {{/* All listeners get the same mount point, because a tenant could reach the others through a listener without it. */}}
 {{- define "troupemq.mountPoint" -}}
-{{- if (.Values.tenants).mountPoint -}}
+{{- if .Values.tenants.mountPoint -}}
 <mount-point>{{ .Values.tenants.mountPoint | html }}</mount-point>
 {{- if .Values.tenants.shareClientIds }}
 <share-client-ids>true</share-client-ids>
@@ -112,20 +112,14 @@ with your own users or authenticators, so those get the minimum.
 {{- end -}}
 {{- end -}}
 
-{{/* `helm upgrade --reuse-values` from an older chart has no such value. */}}
-{{- define "troupemq.queueGracePeriod" -}}
-{{- $seconds := .Values.queueGracePeriodSeconds -}}
-{{- kindIs "invalid" $seconds | ternary 300 $seconds | int -}}
-{{- end -}}
-
 {{/* A file can have only one <mqtt>. So that of extraConfig gets the grace period, unless it sets one. */}}
 {{- define "troupemq.extraConfig" -}}
 {{- $text := regexReplaceAll `<(mqtt|queued-messages)\s*/>` (include "troupemq.extraWithResources" .) "<${1}></${1}>" -}}
 {{- $queues := regexFind `(?s)<queued-messages\s*(/>|>.*?</queued-messages)` (include "troupemq.extraElements" .) -}}
-{{- $seconds := include "troupemq.queueGracePeriod" . -}}
-{{- $grace := printf "<grace-period>%s</grace-period>" $seconds -}}
+{{- $seconds := .Values.queueGracePeriodSeconds | int -}}
+{{- $grace := printf "<grace-period>%d</grace-period>" $seconds -}}
 {{- if regexMatch `<grace-period\b` $queues -}}
-{{- if ne $seconds "300" -}}
+{{- if ne $seconds 300 -}}
 {{- fail "queueGracePeriodSeconds and <grace-period> in extraConfig are mutually exclusive: set only one" -}}
 {{- end -}}
 {{- $text -}}
@@ -179,7 +173,7 @@ with your own users or authenticators, so those get the minimum.
             {{- with include "troupemq.mountPoint" . }}{{ . | nindent 12 }}{{ end }}
         </tls-websocket-listener>
         {{- end }}
-        {{- if ((.Values.kubemq).mqtt).enabled }}
+        {{- if .Values.kubemq.mqtt.enabled }}
         {{- include "troupemq.kubemqListener" . | nindent 8 }}
         {{- end }}
     </listeners>
@@ -215,7 +209,7 @@ with your own users or authenticators, so those get the minimum.
         </allow-anonymous>
         {{- else }}
         <authentication>
-            {{- if (.Values.authentication.builtIn).enabled }}
+            {{- if .Values.authentication.builtIn.enabled }}
             <built-in>
                 <enabled>true</enabled>
             </built-in>
@@ -234,7 +228,7 @@ with your own users or authenticators, so those get the minimum.
                 {{- end }}
             </client-certificate>
             {{- end }}
-            {{- if (.Values.authentication.postgresql).enabled }}
+            {{- if .Values.authentication.postgresql.enabled }}
             <postgresql>
                 {{- include "troupemq.databaseServer" (list "POSTGRESQL_AUTH" .Values.authentication.postgresql) | nindent 16 }}
                 <password-query>{{ .Values.authentication.postgresql.passwordQuery | trim | html }}</password-query>
@@ -254,10 +248,10 @@ with your own users or authenticators, so those get the minimum.
         </session-ownership>
         {{- end }}
         {{- end }}
-        {{- if eq (.Values.authentication.onDeniedPublish | default "") "refuse" }}
+        {{- if eq .Values.authentication.onDeniedPublish "refuse" }}
         <on-denied-publish>refuse</on-denied-publish>
         {{- end }}
-        {{- if kindIs "slice" (.Values.tenants).usersWithoutPrefix }}
+        {{- if kindIs "slice" .Values.tenants.usersWithoutPrefix }}
         {{- include "troupemq.xmlList" (list "users-without-prefix" "name" .Values.tenants.usersWithoutPrefix) | nindent 8 }}
         {{- end }}
     </security>
@@ -299,8 +293,8 @@ with your own users or authenticators, so those get the minimum.
     <persistence>
         <mode>file</mode>
     </persistence>
-    {{- if (.Values.backups).enabled }}
-    {{- $interval := .Values.backups.intervalSeconds | default 86400 | int }}
+    {{- if .Values.backups.enabled }}
+    {{- $interval := .Values.backups.intervalSeconds | int }}
     {{- $offset := .Values.backups.offsetSeconds | int }}
     {{- if ge $offset $interval }}
     {{- fail "backups.offsetSeconds must be less than backups.intervalSeconds" }}
@@ -309,7 +303,7 @@ with your own users or authenticators, so those get the minimum.
     <scheduled-backups>
         <interval>{{ $interval }}</interval>
         <offset>{{ $offset }}</offset>
-        <keep>{{ .Values.backups.keep | default 7 | int }}</keep>
+        <keep>{{ .Values.backups.keep | int }}</keep>
     </scheduled-backups>
     {{- end }}
     {{- if not (regexMatch `<mqtt[\s/>]` (include "troupemq.extraElements" .)) }}
@@ -317,7 +311,7 @@ with your own users or authenticators, so those get the minimum.
     <mqtt>
         <queued-messages>
             <!-- A subscriber that returns within this many seconds finds all its messages. -->
-            <grace-period>{{ include "troupemq.queueGracePeriod" . }}</grace-period>
+            <grace-period>{{ .Values.queueGracePeriodSeconds | int }}</grace-period>
         </queued-messages>
     </mqtt>
     {{- end }}

@@ -128,7 +128,7 @@ With more expected nodes than pods, `all` could never be met.
 */}}
 {{- define "troupemq.bootstrap" -}}
 {{- $name := include "troupemq.fullname" . -}}
-{{- $mode := .Values.cluster.bootstrap | default "auto" -}}
+{{- $mode := .Values.cluster.bootstrap -}}
 {{- if ne $mode "auto" -}}
 {{- $mode -}}
 {{- else if dig "status" "readyReplicas" 0 (lookup "apps/v1" "StatefulSet" .Release.Namespace $name | default dict) -}}
@@ -149,12 +149,6 @@ all
 {{- $clients := .Values.shutdown.clientsPerNode | int -}}
 {{- $parting := div (sub (add $clients $rate) 1) $rate -}}
 {{- max 10 (add (.Values.shutdown.delaySeconds | int) 2 $parting 4) -}}
-{{- end -}}
-
-{{/* `helm upgrade --reuse-values` from an older chart has no such value. */}}
-{{- define "troupemq.majorityWaitSeconds" -}}
-{{- $seconds := .Values.shutdown.majorityWaitSeconds -}}
-{{- kindIs "invalid" $seconds | ternary 300 $seconds | int -}}
 {{- end -}}
 
 {{/* The time for a stop that does not wait for the majority. */}}
@@ -185,7 +179,7 @@ all
 {{- if and .Values.tls.certManager.enabled (not .Values.tls.certManager.issuerRef.name) -}}
 {{- fail "tls.certManager.issuerRef.name is empty: name the Issuer or ClusterIssuer that signs the certificate" -}}
 {{- end -}}
-{{- if and .Values.tls.certManager.enabled (not (dig "internalNames" true .Values.tls.certManager)) (not .Values.tls.certManager.dnsNames) -}}
+{{- if and .Values.tls.certManager.enabled (not .Values.tls.certManager.internalNames) (not .Values.tls.certManager.dnsNames) -}}
 {{- fail "tls.certManager.internalNames is false, so the certificate has no name: list the public names in tls.certManager.dnsNames" -}}
 {{- end -}}
 {{- if and .Values.tls.clientCaSecret (eq .Values.tls.clientAuthentication "NONE") -}}
@@ -223,7 +217,7 @@ all
 {{- if and .Values.authentication.anonymous .Values.authentication.clientCertificate.enabled -}}
 {{- fail "authentication.anonymous and authentication.clientCertificate.enabled are mutually exclusive: enable only one" -}}
 {{- end -}}
-{{- if (.Values.authentication.builtIn).enabled -}}
+{{- if .Values.authentication.builtIn.enabled -}}
 {{- if .Values.authentication.anonymous -}}
 {{- fail "authentication.anonymous and authentication.builtIn.enabled are mutually exclusive: enable only one" -}}
 {{- end -}}
@@ -240,7 +234,7 @@ all
 {{- if lt (include "troupemq.expectedNodes" . | int) (.Values.replicas | int) -}}
 {{- fail (printf "cluster.expectedNodes is %s but replicas is %d: pods that lose their volumes could bootstrap a second cluster; raise cluster.expectedNodes, or leave it null" (include "troupemq.expectedNodes" .) (.Values.replicas | int)) -}}
 {{- end -}}
-{{- if and (eq (.Values.cluster.bootstrap | default "auto") "all") (gt (include "troupemq.expectedNodes" . | int) (.Values.replicas | int)) -}}
+{{- if and (eq .Values.cluster.bootstrap "all") (gt (include "troupemq.expectedNodes" . | int) (.Values.replicas | int)) -}}
 {{- fail "cluster.bootstrap is all, but cluster.expectedNodes exceeds replicas, so the pods would wait forever: leave cluster.expectedNodes null" -}}
 {{- end -}}
 {{- $running := dig "spec" "replicas" 0 (lookup "apps/v1" "StatefulSet" .Release.Namespace (include "troupemq.fullname" .) | default dict) | int -}}

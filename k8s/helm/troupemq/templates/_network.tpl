@@ -55,7 +55,7 @@ ports:
 
 {{/* The proxy elements of a listener or an HTTP service. Takes its values and the indentation. */}}
 {{- define "troupemq.proxies" -}}
-{{- $values := index . 0 | default dict -}}
+{{- $values := index . 0 -}}
 {{- $indent := index . 1 -}}
 {{- if $values.proxyProtocol }}{{ "<proxy-protocol>true</proxy-protocol>" | nindent $indent }}{{ end -}}
 {{- with $values.trustedProxies }}{{ include "troupemq.xmlList" (list "trusted-proxies" "proxy" .) | nindent $indent }}{{ end -}}
@@ -80,11 +80,11 @@ ports:
 {{- end -}}
 
 {{- define "troupemq.checkProxies" -}}
-{{- range $path, $values := dict "listeners.mqtt" .Values.listeners.mqtt "listeners.websocket" .Values.listeners.websocket "kubemq.mqtt" (.Values.kubemq).mqtt -}}
-{{- if and ($values).proxyProtocol (not $values.trustedProxies) -}}
+{{- range $path, $values := dict "listeners.mqtt" .Values.listeners.mqtt "listeners.websocket" .Values.listeners.websocket "kubemq.mqtt" .Values.kubemq.mqtt -}}
+{{- if and $values.proxyProtocol (not $values.trustedProxies) -}}
 {{- fail (printf "%s.proxyProtocol needs %s.trustedProxies: list the load balancer's addresses, or any pod could claim any client address" $path $path) -}}
 {{- end -}}
-{{- if and ($values).trustedProxies (not $values.proxyProtocol) (ne $path "listeners.websocket") -}}
+{{- if and $values.trustedProxies (not $values.proxyProtocol) (ne $path "listeners.websocket") -}}
 {{- fail (printf "%s.trustedProxies has no effect without the PROXY protocol: set %s.proxyProtocol=true" $path $path) -}}
 {{- end -}}
 {{- end -}}

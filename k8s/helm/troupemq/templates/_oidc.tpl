@@ -2,7 +2,7 @@
 
 {{/* restApi.oidc as YAML, or nothing if it is off. */}}
 {{- define "troupemq.oidc" -}}
-{{- if ((.Values.restApi).oidc).enabled }}{{ toYaml .Values.restApi.oidc }}{{ end -}}
+{{- if .Values.restApi.oidc.enabled }}{{ toYaml .Values.restApi.oidc }}{{ end -}}
 {{- end -}}
 
 {{/* Takes restApi.oidc. */}}

@@ -1,12 +1,9 @@
 {{/* Parts of a pod that the StatefulSet and the hooks share. */}}
 
-{{/*
-Takes a context and its default from values.yaml, which `--reuse-values` omits after an older chart. Null fields are
-left out, because Helm does not always remove them.
-*/}}
+{{/* Takes a security context. Null fields are left out, because Helm does not always remove them. */}}
 {{- define "troupemq.securityContext" -}}
 {{- $context := dict -}}
-{{- range $field, $value := ternary (index . 0) (index . 1) (kindIs "map" (index . 0)) -}}
+{{- range $field, $value := . -}}
 {{- if not (kindIs "invalid" $value) }}{{ $_ := set $context $field $value }}{{ end -}}
 {{- end -}}
 securityContext:
@@ -17,8 +14,7 @@ securityContext:
 # The broker uses DNS and never calls the Kubernetes API.
 automountServiceAccountToken: false
 enableServiceLinks: false
-{{- $default := dict "runAsNonRoot" true "runAsUser" 10000 "runAsGroup" 10000 "fsGroup" 10000 "fsGroupChangePolicy" "OnRootMismatch" "seccompProfile" (dict "type" "RuntimeDefault") }}
-{{ include "troupemq.securityContext" (list .Values.podSecurityContext $default) }}
+{{ include "troupemq.securityContext" .Values.podSecurityContext }}
 {{- with .Values.imagePullSecrets }}
 imagePullSecrets:
   {{- toYaml . | nindent 2 }}
@@ -37,11 +33,10 @@ tolerations:
 image: {{ printf "%s:%s" .Values.image.repository (default .Chart.AppVersion .Values.image.tag) | quote }}
 imagePullPolicy: {{ .Values.image.pullPolicy }}
 command: ["troupemq"]
-{{- $default := dict "allowPrivilegeEscalation" false "readOnlyRootFilesystem" true "capabilities" (dict "drop" (list "ALL")) }}
-{{ include "troupemq.securityContext" (list .Values.securityContext $default) }}
+{{ include "troupemq.securityContext" .Values.securityContext }}
 {{- end -}}
 
-{{/* All variables but POD_NAME. `--reuse-values` omits values that an older chart lacked, so those need a default here. */}}
+{{/* All variables but POD_NAME. */}}
 {{- define "troupemq.env" -}}
 {{- $name := include "troupemq.fullname" . -}}
 - name: TROUPEMQ_CLUSTER_SECRET
@@ -63,9 +58,9 @@ command: ["troupemq"]
 - name: TROUPEMQ_SEED_SERVICE
   value: {{ $name }}-seed:{{ .Values.cluster.port }}
 - name: TROUPEMQ_DEMOTE_DEAD_VOTERS_AFTER
-  value: {{ dig "demoteDeadVotersAfterSeconds" 15 .Values.cluster | int | quote }}
+  value: {{ .Values.cluster.demoteDeadVotersAfterSeconds | int | quote }}
 - name: TROUPEMQ_MAJORITY_WAIT
-  value: {{ include "troupemq.majorityWaitSeconds" . | quote }}
+  value: {{ int .Values.shutdown.majorityWaitSeconds | quote }}
 {{- $hasOwnZone := false }}
 {{- range .Values.extraEnv }}
 {{- $hasOwnZone = or $hasOwnZone (eq .name "TROUPEMQ_ZONE") }}

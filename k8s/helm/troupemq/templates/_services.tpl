@@ -1,27 +1,24 @@
-{{/*
-The optional services: connectors, SSE, KubeMQ and the REST API. `--reuse-values` omits the values that an older chart
-lacked, so each is read with a default.
-*/}}
+{{/* The optional services: connectors, SSE, KubeMQ and the REST API. */}}
 
 {{/* The ports that clients use beside the MQTT listeners, as a YAML list of name and port. */}}
 {{- define "troupemq.servicePorts" -}}
-{{- if (.Values.sse).enabled }}
+{{- if .Values.sse.enabled }}
 - name: sse
-  port: {{ .Values.sse.port | default 8090 }}
+  port: {{ .Values.sse.port }}
 {{- end }}
-{{- if ((.Values.kubemq).mqtt).enabled }}
+{{- if .Values.kubemq.mqtt.enabled }}
 - name: kubemq-mqtt
-  port: {{ .Values.kubemq.mqtt.port | default 1884 }}
+  port: {{ .Values.kubemq.mqtt.port }}
 {{- end }}
-{{- if ((.Values.kubemq).grpc).enabled }}
+{{- if .Values.kubemq.grpc.enabled }}
 - name: kubemq-grpc
-  port: {{ .Values.kubemq.grpc.port | default 50000 }}
+  port: {{ .Values.kubemq.grpc.port }}
 {{- end }}
 {{- end -}}
 
 {{/* The REST API's port, or nothing if it is off. */}}
 {{- define "troupemq.apiPort" -}}
-{{- if (.Values.restApi).enabled }}{{ .Values.restApi.port | default 8888 }}{{ end -}}
+{{- if .Values.restApi.enabled }}{{ .Values.restApi.port }}{{ end -}}
 {{- end -}}
 
 {{/*
@@ -46,20 +43,20 @@ HTTPS, because the certificate need not name localhost, and its Secret need not 
 - name: TROUPEMQ_URL
   value: http://127.0.0.1:{{ include "troupemq.localApiPort" . | default (include "troupemq.apiPort" .) }}
 - name: TROUPEMQ_USER
-  value: {{ .Values.restApi.user | default "admin" | quote }}
+  value: {{ .Values.restApi.user | quote }}
 {{- include "troupemq.secretVariable" (list "TROUPEMQ_PASSWORD" (include "troupemq.apiSecret" .) "password") }}
 {{- end }}
 {{- end -}}
 
 {{- define "troupemq.apiSecret" -}}
-{{- default (printf "%s-api" (include "troupemq.fullname" .)) (.Values.restApi).existingSecret -}}
+{{- default (printf "%s-api" (include "troupemq.fullname" .)) .Values.restApi.existingSecret -}}
 {{- end -}}
 
 {{/* The enabled bridges, as a YAML map from `kafka` or `bridge` to its values. */}}
 {{- define "troupemq.extensions" -}}
 {{- $enabled := dict -}}
 {{- range $name, $values := pick .Values "kafka" "bridge" -}}
-{{- if ($values).enabled }}{{ $_ := set $enabled $name $values }}{{ end -}}
+{{- if $values.enabled }}{{ $_ := set $enabled $name $values }}{{ end -}}
 {{- end -}}
 {{- toYaml $enabled -}}
 {{- end -}}
@@ -68,7 +65,7 @@ HTTPS, because the certificate need not name localhost, and its Secret need not 
 {{- define "troupemq.databases" -}}
 {{- $enabled := dict -}}
 {{- range $name, $values := dict "postgresql" .Values.postgresql "postgresql-auth" .Values.authentication.postgresql -}}
-{{- if ($values).enabled }}{{ $_ := set $enabled $name $values }}{{ end -}}
+{{- if $values.enabled }}{{ $_ := set $enabled $name $values }}{{ end -}}
 {{- end -}}
 {{- toYaml $enabled -}}
 {{- end -}}
@@ -87,17 +84,16 @@ HTTPS, because the certificate need not name localhost, and its Secret need not 
 {{/* The TCP ports that the enabled connectors connect to, as a YAML list. */}}
 {{- define "troupemq.egressPorts" -}}
 {{- $ports := list -}}
-{{- range $name, $default := dict "kafka" (list 9092 9093) "bridge" (list 1883 8883) "mongodb" (list 27017) "webhooks" (list 443) -}}
-{{- $values := get $.Values $name | default dict -}}
-{{- if $values.enabled -}}
-{{- range dig "egressPorts" $default $values }}{{ $ports = append $ports (int .) }}{{ end -}}
+{{- range pick .Values "kafka" "bridge" "mongodb" "webhooks" -}}
+{{- if .enabled -}}
+{{- range .egressPorts }}{{ $ports = append $ports (int .) }}{{ end -}}
 {{- end -}}
 {{- end -}}
 {{- range include "troupemq.databases" . | fromYaml -}}
-{{- range dig "egressPorts" (list 5432) . }}{{ $ports = append $ports (int .) }}{{ end -}}
+{{- range .egressPorts }}{{ $ports = append $ports (int .) }}{{ end -}}
 {{- end -}}
 {{- with include "troupemq.oidc" . | fromYaml -}}
-{{- range dig "egressPorts" (list 443) . }}{{ $ports = append $ports (int .) }}{{ end -}}
+{{- range .egressPorts }}{{ $ports = append $ports (int .) }}{{ end -}}
 {{- with regexFind ":[0-9]+$" (urlParse (.issuer | default "")).host }}{{ $ports = append $ports (trimPrefix ":" . | int) }}{{ end -}}
 {{- end -}}
 {{- toYaml (uniq $ports) -}}
@@ -117,19 +113,19 @@ HTTPS, because the certificate need not name localhost, and its Secret need not 
 {{- end -}}
 
 {{- define "troupemq.serviceEnv" -}}
-{{- if (.Values.mongodb).enabled }}
-{{- include "troupemq.secretVariable" (list "MONGODB_URI" .Values.mongodb.existingSecret (.Values.mongodb.secretKey | default "uri")) }}
+{{- if .Values.mongodb.enabled }}
+{{- include "troupemq.secretVariable" (list "MONGODB_URI" .Values.mongodb.existingSecret .Values.mongodb.secretKey) }}
 {{- end }}
 {{- range $name, $values := include "troupemq.databases" . | fromYaml }}
 {{- $prefix := $name | upper | replace "-" "_" }}
 {{- if not .url }}
-{{- include "troupemq.secretVariable" (list (printf "%s_URL" $prefix) .existingSecret (.urlKey | default "url")) }}
+{{- include "troupemq.secretVariable" (list (printf "%s_URL" $prefix) .existingSecret .urlKey) }}
 {{- end }}
 {{- if .passwordKey }}
 {{- include "troupemq.secretVariable" (list (printf "%s_PASSWORD" $prefix) .existingSecret .passwordKey) }}
 {{- end }}
 {{- end }}
-{{- if (.Values.webhooks).enabled }}
+{{- if .Values.webhooks.enabled }}
 {{- range $index, $webhook := .Values.webhooks.endpoints }}
 {{- range $kind, $key := dict "URL" .urlKey "SIGNATURE" .signatureKey "AUTHORIZATION" .authorizationKey }}
 {{- if $key }}
@@ -143,7 +139,7 @@ HTTPS, because the certificate need not name localhost, and its Secret need not 
 {{- include "troupemq.commandEnv" . }}
 {{- end }}
 {{- with (include "troupemq.oidc" . | fromYaml).existingSecret }}
-{{- include "troupemq.secretVariable" (list "OIDC_CLIENT_SECRET" . ($.Values.restApi.oidc.secretKey | default "client-secret")) }}
+{{- include "troupemq.secretVariable" (list "OIDC_CLIENT_SECRET" . $.Values.restApi.oidc.secretKey) }}
 {{- end }}
 {{- end -}}
 
@@ -230,22 +226,22 @@ HTTPS, because the certificate need not name localhost, and its Secret need not 
 
 {{/* The sections of config.xml for the enabled services. */}}
 {{- define "troupemq.serviceConfig" -}}
-{{- if (.Values.sse).enabled }}
+{{- if .Values.sse.enabled }}
 <sse>
     {{- include "troupemq.serviceListener" (list . "sse") | nindent 4 }}
     {{- with .Values.sse.allowedOrigins }}
     {{- include "troupemq.xmlList" (list "cors" "allowed-origin" .) | nindent 4 }}
     {{- end }}
     {{- include "troupemq.proxies" (list .Values.sse 4) }}
-    {{- with (.Values.tenants).mountPoint }}
+    {{- with .Values.tenants.mountPoint }}
     <mount-point>{{ . | html }}</mount-point>
     {{- end }}
     {{- with .Values.sse.extraConfig }}{{ . | trim | nindent 4 }}{{ end }}
 </sse>
 {{- end }}
-{{- if or ((.Values.kubemq).grpc).enabled (.Values.kubemq).extraConfig }}
+{{- if or .Values.kubemq.grpc.enabled .Values.kubemq.extraConfig }}
 <kubemq>
-    {{- if (.Values.kubemq.grpc).enabled }}
+    {{- if .Values.kubemq.grpc.enabled }}
     <grpc>
         {{- include "troupemq.serviceListener" (list . "kubemq-grpc") | nindent 8 }}
     </grpc>
@@ -253,7 +249,7 @@ HTTPS, because the certificate need not name localhost, and its Secret need not 
     {{- with .Values.kubemq.extraConfig }}{{ . | trim | nindent 4 }}{{ end }}
 </kubemq>
 {{- end }}
-{{- if (.Values.mongodb).enabled }}
+{{- if .Values.mongodb.enabled }}
 <mongodb>
     <uri>{{ include "troupemq.secretText" "MONGODB_URI" }}</uri>
     {{- range .Values.mongodb.sinks }}
@@ -266,7 +262,7 @@ HTTPS, because the certificate need not name localhost, and its Secret need not 
     {{- with .Values.mongodb.extraConfig }}{{ . | trim | nindent 4 }}{{ end }}
 </mongodb>
 {{- end }}
-{{- if (.Values.postgresql).enabled }}
+{{- if .Values.postgresql.enabled }}
 <postgresql>
     {{- include "troupemq.databaseServer" (list "POSTGRESQL" .Values.postgresql) | nindent 4 }}
     {{- range .Values.postgresql.sinks }}
@@ -284,7 +280,7 @@ HTTPS, because the certificate need not name localhost, and its Secret need not 
     {{- end }}
 </postgresql>
 {{- end }}
-{{- if (.Values.webhooks).enabled }}
+{{- if .Values.webhooks.enabled }}
 <webhooks>
     {{- range $index, $_ := .Values.webhooks.endpoints }}
     <webhook>
@@ -336,7 +332,7 @@ HTTPS, because the certificate need not name localhost, and its Secret need not 
     <auth>
         <users>
             <user>
-                <name>{{ .Values.restApi.user | default "admin" }}</name>
+                <name>{{ .Values.restApi.user }}</name>
                 <password>{{ include "troupemq.secretText" "REST_API_PASSWORD" }}</password>
                 <role>operator</role>
             </user>
@@ -359,7 +355,7 @@ HTTPS, because the certificate need not name localhost, and its Secret need not 
 {{- define "troupemq.checkServices" -}}
 {{- include "troupemq.checkOidc" . -}}
 {{- with .Values.tenants -}}
-{{- if and .mountPoint (or (($.Values.kubemq).grpc).enabled (($.Values.kubemq).mqtt).enabled) -}}
+{{- if and .mountPoint (or $.Values.kubemq.grpc.enabled $.Values.kubemq.mqtt.enabled) -}}
 {{- fail "tenants.mountPoint cannot be combined with kubemq, whose channels all tenants would share: set only one" -}}
 {{- end -}}
 {{- if and (contains "${{" (.mountPoint | default "")) (not (kindIs "slice" .usersWithoutPrefix)) -}}
@@ -377,7 +373,7 @@ HTTPS, because the certificate need not name localhost, and its Secret need not 
 {{- fail (printf "%s.config contains a password, which anyone who can read the pods would see: write ${NAME} and add that variable from a Secret to extraEnv, or use %s.configSecret" $name $name) -}}
 {{- end -}}
 {{- end -}}
-{{- if and (.Values.mongodb).enabled (not (and .Values.mongodb.existingSecret .Values.mongodb.sinks)) -}}
+{{- if and .Values.mongodb.enabled (not (and .Values.mongodb.existingSecret .Values.mongodb.sinks)) -}}
 {{- fail "mongodb.enabled needs mongodb.existingSecret, a Secret with the connection string, and at least one entry in mongodb.sinks" -}}
 {{- end -}}
 {{- range $name, $_ := include "troupemq.databases" . | fromYaml -}}
@@ -389,10 +385,10 @@ HTTPS, because the certificate need not name localhost, and its Secret need not 
 {{- fail (printf "%s.url contains a password, which anyone who can read the pods would see: use %s.passwordKey" $path $path) -}}
 {{- end -}}
 {{- end -}}
-{{- if and (.Values.postgresql).enabled (not .Values.postgresql.sinks) -}}
+{{- if and .Values.postgresql.enabled (not .Values.postgresql.sinks) -}}
 {{- fail "postgresql.enabled needs at least one entry in postgresql.sinks" -}}
 {{- end -}}
-{{- if (.Values.authentication.postgresql).enabled -}}
+{{- if .Values.authentication.postgresql.enabled -}}
 {{- if .Values.authentication.anonymous -}}
 {{- fail "authentication.anonymous and authentication.postgresql.enabled are mutually exclusive: enable only one" -}}
 {{- end -}}
@@ -400,7 +396,7 @@ HTTPS, because the certificate need not name localhost, and its Secret need not 
 {{- fail "authentication.postgresql.enabled needs authentication.postgresql.passwordQuery" -}}
 {{- end -}}
 {{- end -}}
-{{- if (.Values.webhooks).enabled -}}
+{{- if .Values.webhooks.enabled -}}
 {{- range .Values.webhooks.endpoints -}}
 {{- if eq (empty .url) (empty .urlKey) -}}
 {{- fail (printf "the webhook %s needs exactly one of url and urlKey" .name) -}}

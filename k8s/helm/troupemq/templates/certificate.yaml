@@ -21,7 +21,7 @@ spec:
     encoding: PKCS8
     rotationPolicy: Always
   dnsNames:
-    {{- if dig "internalNames" true .Values.tls.certManager }}
+    {{- if .Values.tls.certManager.internalNames }}
     - {{ $name }}
     - {{ $name }}.{{ $namespace }}
     - {{ $name }}.{{ $namespace }}.svc

@@ -4,8 +4,7 @@ recreate a deleted pod from the new revision, which would take out a second node
 */}}
 {{- $name := include "troupemq.fullname" . }}
 {{- $namespace := .Release.Namespace }}
-{{- $settings := .Values.configCheck | default dict }}
-{{- if and .Release.IsUpgrade (dig "enabled" true $settings) (include "troupemq.configAnnotations" .) }}
+{{- if and .Release.IsUpgrade .Values.configCheck.enabled (include "troupemq.configAnnotations" .) }}
 {{- $set := lookup "apps/v1" "StatefulSet" $namespace $name | default dict }}
 {{- $run := and $set (ne (dig "metadata" "annotations" "checksum/checked" "" $set) (include "troupemq.checkedInputs" .)) }}
 {{- /* The Job cannot use objects that this upgrade has yet to create. */}}
@@ -42,7 +41,7 @@ metadata:
     helm.sh/hook-output-log-policy: hook-failed
 spec:
   backoffLimit: 0
-  activeDeadlineSeconds: {{ dig "timeoutSeconds" 240 $settings | int }}
+  activeDeadlineSeconds: {{ .Values.configCheck.timeoutSeconds | int }}
   ttlSecondsAfterFinished: 86400
   template:
     metadata:

@@ -49,8 +49,8 @@ spec:
       {{- with .Values.priorityClassName }}
       priorityClassName: {{ . }}
       {{- end }}
-      # {{ .Values.shutdown.noticeSeconds }} (preStop) + {{ include "troupemq.majorityWaitSeconds" . }} (TROUPEMQ_MAJORITY_WAIT) + {{ include "troupemq.stopSeconds" . }} (shutdown/timeout of config.xml) + 5.
-      terminationGracePeriodSeconds: {{ add (include "troupemq.graceSeconds" .) (include "troupemq.majorityWaitSeconds" .) }}
+      # {{ .Values.shutdown.noticeSeconds }} (preStop) + {{ int .Values.shutdown.majorityWaitSeconds }} (TROUPEMQ_MAJORITY_WAIT) + {{ include "troupemq.stopSeconds" . }} (shutdown/timeout of config.xml) + 5.
+      terminationGracePeriodSeconds: {{ add (include "troupemq.graceSeconds" .) (int .Values.shutdown.majorityWaitSeconds) }}
       # With `Honor`, tainted, cordoned and dead machines do not count as empty places.
       topologySpreadConstraints:
         - topologyKey: kubernetes.io/hostname

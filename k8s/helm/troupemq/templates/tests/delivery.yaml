@@ -1,5 +1,5 @@
 {{- $name := include "troupemq.fullname" . }}
-{{- $settings := .Values.tests | default dict }}
+{{- $settings := .Values.tests }}
 {{- $pods := until (min 2 .Values.replicas | int) }}
 {{- $listener := include "troupemq.benchListener" . | fromYaml }}
 {{- $login := include "troupemq.benchLogin" . }}
@@ -34,7 +34,7 @@ spec:
         {{- include "troupemq.hookResources" $ | nindent 8 }}
   {{- end }}
 {{- /* With built-in or external users alone, the chart knows no login. */}}
-{{- $othersOnly := or (.Values.authentication.builtIn).enabled (eq (include "troupemq.generatedUserMode" .) "false") }}
+{{- $othersOnly := or .Values.authentication.builtIn.enabled (eq (include "troupemq.generatedUserMode" .) "false") }}
 {{- if or $login $settings.certificateSecret .Values.authentication.anonymous (not $othersOnly) }}
 ---
 # Each publisher and its subscriber connect to different pods. A lost message fails the test.

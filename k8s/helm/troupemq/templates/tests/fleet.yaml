@@ -1,4 +1,4 @@
-{{- with (.Values.tests).fleet }}
+{{- with .Values.tests.fleet }}
 {{- $listener := include "troupemq.benchListener" $ | fromYaml }}
 {{- $args := concat (list "fleet" (printf "%s:%d" (include "troupemq.fullname" $) ($listener.port | int))) . }}
 {{- if not (regexMatch "(^| )--topic[ =]" (join " " .)) }}
