@@ -12,3 +12,4 @@ mod sso;
 mod tenants;
 mod unverified_names;
 pub mod users;
+mod websocket_origins;
