@@ -3,6 +3,7 @@
 mod data_version;
 mod file_check;
 mod history_file;
+#[path = "migrate/log_format.rs"]
 mod log_format;
 pub(crate) mod log_repair;
 mod quarantine;

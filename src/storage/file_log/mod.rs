@@ -1,9 +1,12 @@
 //! The Raft logs of all groups, in the write-ahead log.
 
 pub(crate) mod committer;
+#[path = "../migrate/conversion.rs"]
 pub(crate) mod conversion;
+#[path = "../migrate/engine_log.rs"]
 pub(crate) mod engine_log;
 pub(crate) mod flushed_mark;
+#[path = "../migrate/log_segments.rs"]
 pub(crate) mod log_segments;
 mod wal_log;
 

@@ -14,6 +14,7 @@ mod edit;
 mod file_check;
 mod incoming;
 mod long_key;
+#[path = "../migrate/state_keyspaces.rs"]
 mod migrate;
 mod pack;
 mod reclaim;
