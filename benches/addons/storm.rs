@@ -203,6 +203,7 @@ fn plan(settings: &Settings, trio: &Trio) -> Plan {
         hold: Duration::ZERO,
         keep: false,
         retry: None,
+        steps: troupemq_load::ConnectSteps::default(),
     };
     Plan {
         target: TargetPlan {

@@ -45,6 +45,7 @@ pub fn connect(
         hold: Duration::ZERO,
         keep: false,
         retry: None,
+        steps: troupemq_load::ConnectSteps::default(),
     }));
     command.args(["--subscribe", "--topic=fleet", "--client-id", ID_PREFIX]);
     command.args(options);

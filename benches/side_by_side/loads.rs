@@ -36,6 +36,7 @@ pub fn connects(
         hold: Duration::ZERO,
         keep: false,
         retry: None,
+        steps: troupemq_load::ConnectSteps::default(),
     };
     stage.exclude_idle_cpu()?;
     let outcome = stage.run(Load::Connect(plan))?;

@@ -104,6 +104,7 @@ pub fn connects(clients: usize, pace: ConnectPace, hold: Duration) -> ConnectPla
         hold,
         keep: false,
         retry: None,
+        steps: troupemq_load::ConnectSteps::default(),
     }
 }
 

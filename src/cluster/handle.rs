@@ -43,7 +43,7 @@ use crate::telemetry::PeerLinkSample;
 use crate::telemetry::histogram::{Histogram, SECONDS};
 
 pub use crate::error::{ClusterError, SubmitError};
-pub use crate::status::{ClusterStatus, GroupStatus, Loss, MemberStatus, Quorum};
+pub use crate::status::{ClusterStatus, GroupStatus, Loss, MemberStatus, MemberSummary, Quorum};
 
 /// A cheaply cloneable handle to the running cluster. Dropping the last clone stops everything, as
 /// in a crash.
@@ -731,9 +731,11 @@ impl Cluster {
             incarnation: node.incarnation(),
             cluster_id: node.cluster_id(),
             members: members
-                .map(|(id, member)| {
-                    let alive = member.alive && node.is_connected_to(id);
-                    (id, member.name, member.address, alive)
+                .map(|(id, member)| MemberSummary {
+                    id,
+                    is_reachable: member.alive && node.is_connected_to(id),
+                    name: member.name,
+                    address: member.address,
                 })
                 .collect(),
             groups: node.groups.iter().map(|group| group.status()).collect(),

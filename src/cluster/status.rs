@@ -11,14 +11,23 @@ pub struct ClusterStatus {
     pub node_name: String,
     pub incarnation: Incarnation,
     pub cluster_id: Option<String>,
-    /// (id, name, address, alive). Alive means alive in `meta` and connected to this node.
-    pub members: Vec<(NodeId, String, String, bool)>,
+    pub members: Vec<MemberSummary>,
     pub groups: Vec<GroupStatus>,
     /// Whether clients may connect: this node is a member, has caught up and holds its serving
     /// lease, and every group has a reachable leader.
     pub ready: bool,
     /// What the node waits for before it is ready, and since when (wall clock, ms).
     pub waiting_for: Option<(String, u64)>,
+}
+
+/// The part of a [`MemberStatus`] that is cheap to read.
+#[derive(Debug, Clone)]
+pub struct MemberSummary {
+    pub id: NodeId,
+    pub name: String,
+    pub address: String,
+    /// It is alive in `meta`, and connected to this node.
+    pub is_reachable: bool,
 }
 
 /// State of one Raft group on this node.

@@ -46,19 +46,17 @@ pub use net::inbox::Inbox;
 pub use net::source::parse as parse_sources;
 pub use net::target::{Target, TargetPlan};
 pub use net::tls::TlsPlan;
+pub use plan::fleet::FleetPlan;
 pub use plan::pattern::{PatternPlan, PatternScene, ReplayPlan};
 pub use plan::{
-    Common, ConnectPace, ConnectPlan, FlowPlan, OfflinePlan, Plan, RetainedPlan, Scene, Shape,
+    Common, ConnectPace, ConnectPlan, ConnectSteps, FlowPlan, OfflinePlan, Plan, RetainedPlan,
+    Scene, Shape,
 };
+pub use report::chart::{RUNS_MAX, storm_svg};
+pub use report::file::RunResult;
+pub use report::html::html_report;
+pub use report::text::text_report;
 pub use report::{BUSY_MAX, Figure, LAG_P99_MS_MAX, Outcome, Slice, ToolUse};
-pub use {
-    plan::ConnectSteps,
-    plan::fleet::FleetPlan,
-    report::chart::{RUNS_MAX, storm_svg},
-    report::file::RunResult,
-    report::html::html_report,
-    report::text::text_report,
-};
 
 /// A point in a scene at which an [`Observer`] can inspect the server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -100,7 +98,7 @@ impl Observer for NoObserver {
 /// # Errors
 /// `Plan`, `Files` or `Local` if the scene cannot start. Later failures are part of the outcome.
 pub fn run(plan: &Plan, observer: &mut dyn Observer) -> Result<Outcome, Failure> {
-    Ok(play(plan, ConnectSteps::default(), Vec::new(), observer)?.0)
+    Ok(play(plan, Vec::new(), observer)?.0)
 }
 
 /// Like [`run`], for a scene of KubeMQ's patterns.
@@ -115,11 +113,10 @@ pub fn run_pattern(plan: &PatternPlan, observer: &mut dyn Observer) -> Result<Ou
 /// user name and password of each client of `connect`.
 pub fn record(
     plan: &Plan,
-    steps: ConnectSteps,
     logins: Vec<(String, String)>,
     observer: &mut dyn Observer,
 ) -> Result<RunResult, Failure> {
-    dated(|| play(plan, steps, logins, observer))
+    dated(|| play(plan, logins, observer))
 }
 
 /// Like [`record`], for a scene of KubeMQ's patterns.
@@ -147,12 +144,14 @@ fn dated(play: impl FnOnce() -> Result<(Outcome, Details), Failure>) -> Result<R
 
 fn play(
     plan: &Plan,
-    steps: ConnectSteps,
     logins: Vec<(String, String)>,
     observer: &mut dyn Observer,
 ) -> Result<(Outcome, Details), Failure> {
     plan.check()?;
-    steps.check(&plan.scene)?;
+    let steps = match &plan.scene {
+        Scene::Connect(scene) => scene.steps,
+        _ => ConnectSteps::default(),
+    };
     plan::check_logins(logins.len(), plan.clients(), "clients")?;
     raise_file_limit(plan.clients())?;
     let mut target = Target::find_with(&plan.target, !steps.no_post_quantum)?;
@@ -160,7 +159,7 @@ fn play(
     if steps.tls_other_server {
         target.rotate_tickets()?;
     }
-    runtime()?.block_on(scene::run(plan, steps, target, observer))
+    runtime()?.block_on(scene::run(plan, target, observer))
 }
 
 fn play_pattern(

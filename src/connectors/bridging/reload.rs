@@ -173,15 +173,16 @@ async fn compare(context: &ServiceContext, service: &'static str, fingerprint: &
             .status()
             .members
             .into_iter()
-            .filter(|(id, .., alive)| *alive && *id != node.id())
+            .filter(|member| member.is_reachable && member.id != node.id())
+            .map(|member| (member.id, member.name))
             .collect();
         let answers = join_all(
             peers
                 .iter()
-                .map(|(id, ..)| node.call(*id, service, Bytes::new(), INTERVAL)),
+                .map(|(id, _)| node.call(*id, service, Bytes::new(), INTERVAL)),
         )
         .await;
-        for ((id, name, ..), answer) in peers.into_iter().zip(answers) {
+        for ((id, name), answer) in peers.into_iter().zip(answers) {
             let Ok(answer) = answer else { continue };
             let checks = differing.entry(id).or_default();
             *checks = if answer == encode(fingerprint) {

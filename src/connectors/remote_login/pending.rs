@@ -9,7 +9,7 @@ use tokio::sync::watch;
 use troupemq_server::actor::auth::queue::{Impatience, LoginQueue, Order, Ticket};
 
 use super::concurrency::Concurrency;
-use super::tenants::Tenants;
+use super::tenants::{Size, Tenants};
 
 const WAITING_BYTES_MAX: usize = 64 * 1024 * 1024;
 
@@ -74,7 +74,13 @@ impl<T> Pending<T> {
         Self {
             entries: HashMap::new(),
             waiting: LoginQueue::new(kind.waiting_max(), WAITING_BYTES_MAX),
-            tenants: Tenants::new(concurrency.clone(), (kind.waiting_max(), WAITING_BYTES_MAX)),
+            tenants: Tenants::new(
+                concurrency.clone(),
+                Size {
+                    requests: kind.waiting_max(),
+                    bytes: WAITING_BYTES_MAX,
+                },
+            ),
             prefers_tenants: false,
             concurrency,
             kind,

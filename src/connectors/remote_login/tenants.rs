@@ -14,7 +14,11 @@ use super::concurrency::Concurrency;
 use super::pending::Key;
 
 /// A number of waiting requests, and their bytes.
-type Size = (usize, usize);
+#[derive(Clone, Copy, Default)]
+pub(super) struct Size {
+    pub(super) requests: usize,
+    pub(super) bytes: usize,
+}
 
 struct Tenant {
     waiting: LoginQueue<(Key, Bytes)>,
@@ -44,7 +48,8 @@ impl Tenant {
     }
 
     fn uncount(&mut self, body: &Bytes) {
-        self.size = (self.size.0 - 1, self.size.1 - body.len());
+        self.size.requests -= 1;
+        self.size.bytes -= body.len();
     }
 }
 
@@ -64,24 +69,32 @@ impl Tenants {
         &mut self,
         prefix: &Arc<str>,
         address: Option<&str>,
-        request: (Key, Bytes),
+        (key, body): (Key, Bytes),
         order: Order,
     ) -> (Ticket, Vec<(Key, Bytes)>) {
         let free = self.free;
-        let bytes = request.1.len();
+        let bytes = body.len();
         self.change(prefix, |tenant| {
             let held = tenant.size;
             let fits = |size: Size| {
-                has_share(held.0, size.0.saturating_sub(held.0), free.0)
-                    && has_share(held.1, size.1.saturating_sub(held.1), free.1)
+                has_share(
+                    held.requests,
+                    size.requests.saturating_sub(held.requests),
+                    free.requests,
+                ) && has_share(
+                    held.bytes,
+                    size.bytes.saturating_sub(held.bytes),
+                    free.bytes,
+                )
             };
-            tenant.size = (held.0 + 1, held.1 + bytes);
-            let (ticket, mut evicted) = tenant.waiting.push(address, request, bytes, order);
+            tenant.size.requests += 1;
+            tenant.size.bytes += bytes;
+            let (ticket, mut evicted) = tenant.waiting.push(address, (key, body), bytes, order);
             while !fits(tenant.size)
-                && let Some(request) = tenant.waiting.evict_one(order)
+                && let Some((key, body)) = tenant.waiting.evict_one(order)
             {
-                tenant.uncount(&request.1);
-                evicted.push(request);
+                tenant.uncount(&body);
+                evicted.push((key, body));
             }
             (ticket, evicted)
         })
@@ -102,11 +115,11 @@ impl Tenants {
         self.last_turn += 1;
         let turn = self.last_turn;
         self.change(&prefix, |tenant| {
-            let request = tenant.waiting.pop(order)?;
-            tenant.uncount(&request.1);
+            let (key, body) = tenant.waiting.pop(order)?;
+            tenant.uncount(&body);
             tenant.concurrency.begin();
             tenant.turn = turn;
-            Some(request)
+            Some((key, body))
         })
     }
 
@@ -128,7 +141,7 @@ impl Tenants {
             .entry(Arc::clone(prefix))
             .or_insert_with(|| Tenant {
                 waiting: LoginQueue::new(usize::MAX, usize::MAX),
-                size: (0, 0),
+                size: Size::default(),
                 concurrency: self.initial_limit.clone(),
                 turn: self.last_turn,
             });
@@ -136,13 +149,11 @@ impl Tenants {
         let before = tenant.size;
         let result = change(tenant);
         let after = tenant.size;
-        self.free = (
-            self.free.0 + before.0 - after.0,
-            self.free.1 + before.1 - after.1,
-        );
-        if after.0 > 0 && tenant.concurrency.has_capacity() {
+        self.free.requests = self.free.requests + before.requests - after.requests;
+        self.free.bytes = self.free.bytes + before.bytes - after.bytes;
+        if after.requests > 0 && tenant.concurrency.has_capacity() {
             self.ready.insert(tenant.rank(), Arc::clone(prefix));
-        } else if after.0 == 0 && tenant.concurrency.open() == 0 {
+        } else if after.requests == 0 && tenant.concurrency.open() == 0 {
             self.active.remove(prefix);
         }
         result

@@ -75,9 +75,10 @@ pub struct ConnectPlan {
     /// Delay between connection attempts after a transient failure, plus up to 50% jitter. With
     /// `None`, a client tries only once.
     pub retry: Option<Duration>,
+    pub steps: ConnectSteps,
 }
 
-/// The options of the `connect` scene that the released [`ConnectPlan`] lacks.
+/// Variations of the way in which each client connects.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ConnectSteps {
     /// Each client subscribes to a topic of its own, and counts as connected at its SUBACK.
@@ -281,6 +282,11 @@ impl Common {
 
 impl ConnectPlan {
     fn check(&self) -> Result<(), Failure> {
+        if self.steps.resume && self.session_expiry_s == 0 {
+            return invalid(
+                "--resume needs persistent sessions; use a --session-expiry of more than 0",
+            );
+        }
         match self.pace {
             ConnectPace::Handshakes(handshakes) => in_range("handshakes", handshakes, CLIENTS_MAX),
             ConnectPace::Rate(rate) => is_rate(rate),
@@ -297,25 +303,6 @@ pub(super) fn check_logins(logins: usize, clients: usize, option: &str) -> Resul
         ));
     }
     Ok(())
-}
-
-impl ConnectSteps {
-    pub(super) fn check(self, scene: &Scene) -> Result<(), Failure> {
-        if self.resume
-            && matches!(
-                scene,
-                Scene::Connect(ConnectPlan {
-                    session_expiry_s: 0,
-                    ..
-                })
-            )
-        {
-            return invalid(
-                "--resume needs persistent sessions; use a --session-expiry of more than 0",
-            );
-        }
-        Ok(())
-    }
 }
 
 impl FlowPlan {

@@ -1,19 +1,18 @@
 //! Combines the results of load generators that each ran a part of one fleet. A large fleet needs
 //! more sockets than one process may open.
 
+use super::FigureKey;
 use super::file::RunResult;
 use crate::measure::latency::Times;
-
-/// The only figure of a fleet that is not a count.
-const ALL_BACK: &str = "all_back_s";
 
 impl RunResult {
     /// Adds the result of a fleet that ran at the same time. Counts are summed, and each time is the
     /// longer of the two. A figure that either lacks is removed, and so is the time series.
     pub fn add_fleet(&mut self, other: Self) {
         self.figures.retain(|key, value| {
-            *value = value.zip(other.figure(key)).map(|(own, added)| {
-                if key == ALL_BACK {
+            *value = value.zip(other.figure_named(key)).map(|(own, added)| {
+                // The only figure of a fleet that is not a count.
+                if key == FigureKey::AllBackS.name() {
                     own.max(added)
                 } else {
                     own + added
@@ -66,23 +65,24 @@ fn combine(one: Times, other: Times) -> Times {
 mod tests {
     use super::*;
     use crate::report::Outcome;
+    use crate::report::TimesKey;
 
     fn fleet(not_back: u64, all_back_s: Option<f64>, p99: f64) -> RunResult {
         let mut outcome = Outcome {
             scene: "fleet",
             ..Outcome::default()
         };
-        outcome.add("readings", 100.0);
-        outcome.add("not_back", not_back as f64);
+        outcome.add(FigureKey::Readings, 100.0);
+        outcome.add(FigureKey::NotBack, not_back as f64);
         if let Some(seconds) = all_back_s {
-            outcome.add(ALL_BACK, seconds);
+            outcome.add(FigureKey::AllBackS, seconds);
         }
         let times = Times {
             count: 10,
             p99,
             ..Times::default()
         };
-        outcome.add_times("others_acknowledged", times);
+        outcome.add_times(TimesKey::OthersAcknowledged, times);
         outcome.fault_if(not_back, "clients not back");
         RunResult::of(&outcome)
     }
@@ -92,7 +92,7 @@ mod tests {
         let mut both = fleet(0, Some(15.0), 800.0);
         both.add_fleet(fleet(0, Some(12.0), 2900.0));
         assert_eq!(
-            ["readings", ALL_BACK].map(|key| both.figure(key)),
+            [FigureKey::Readings, FigureKey::AllBackS].map(|key| both.figure(key)),
             [Some(200.0), Some(15.0)]
         );
         let times = both.times_ms["others_acknowledged"];
@@ -105,7 +105,7 @@ mod tests {
         for (mut both, other) in [(back.clone(), away.clone()), (away, back)] {
             both.add_fleet(other);
             assert_eq!(
-                ["not_back", ALL_BACK].map(|key| both.figure(key)),
+                [FigureKey::NotBack, FigureKey::AllBackS].map(|key| both.figure(key)),
                 [Some(3.0), None]
             );
             assert_eq!(both.faults, ["3 clients not back"]);

@@ -10,7 +10,7 @@ use std::time::{Duration, SystemTime};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use super::{Outcome, Slice, labels};
+use super::{FigureKey, Outcome, Slice, TimesKey, labels};
 use crate::failure::Failure;
 use crate::measure::latency::Times;
 use crate::measure::reasons::Reasons;
@@ -19,7 +19,7 @@ use crate::measure::units::{millis, nanos};
 /// About twice the size of a file with the longest time series.
 const FILE_BYTES_MAX: u64 = 64 << 20;
 
-/// The result of one run. The released [`Outcome`] cannot gain fields, or hold the texts of a file.
+/// The result of one run. Unlike an [`Outcome`], it can hold the keys and texts of any file.
 ///
 /// Files of earlier releases must stay readable, so a new field must be optional.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -246,7 +246,16 @@ impl RunResult {
         Some(named.collect())
     }
 
-    pub(super) fn figure(&self, key: &str) -> Option<f64> {
+    pub(super) fn figure(&self, key: FigureKey) -> Option<f64> {
+        self.figure_named(key.name())
+    }
+
+    pub(super) fn times(&self, key: TimesKey) -> Option<&Times> {
+        self.times_ms.get(key.name())
+    }
+
+    /// For a key from a file, which can be one of another release.
+    pub(super) fn figure_named(&self, key: &str) -> Option<f64> {
         self.figures.get(key).copied().flatten()
     }
 

@@ -1,6 +1,7 @@
 //! The sentence with which a report begins. It is made from the figures, so saved runs have it too.
 
 use super::file::RunResult;
+use super::{FigureKey, TimesKey};
 use crate::measure::reasons::FailureKind;
 use crate::measure::units::show;
 
@@ -36,31 +37,38 @@ fn headline(run: &RunResult) -> String {
 fn success(run: &RunResult) -> Option<String> {
     let shown = |key| run.figure(key).map(show);
     Some(match run.scene.as_str() {
-        "failover" | "fleet" if run.figure("connections_lost")? == 0.0 => {
+        "failover" | "fleet" if run.figure(FigureKey::ConnectionsLost)? == 0.0 => {
             "Nothing is missing, but no connection was lost: this run did not test a failover."
                 .into()
         }
         "fleet" => format!(
             "Nothing is missing{} after {} lost connections, and all clients were back within {} s.",
-            if run.figure("states") == Some(0.0) {
+            if run.figure(FigureKey::States) == Some(0.0) {
                 ""
             } else {
                 " and no state is wrong"
             },
-            shown("connections_lost")?,
-            shown("all_back_s")?,
+            shown(FigureKey::ConnectionsLost)?,
+            shown(FigureKey::AllBackS)?,
         ),
         "failover" => format!(
             "No message was lost after {} lost connections, and the longest gap in delivery was {} ms.",
-            shown("connections_lost")?,
-            show(run.times_ms.get("subscriber_gap")?.max),
+            shown(FigureKey::ConnectionsLost)?,
+            show(run.times(TimesKey::SubscriberGap)?.max),
         ),
         "connect" => storm(run)?,
         _ => {
-            let rate = ["received_per_s", "drain_per_s", "replayed_per_s"]
-                .into_iter()
-                .find_map(shown)?;
-            let rest = match run.figure("refused").filter(|refused| *refused > 0.0) {
+            let rate = [
+                FigureKey::ReceivedPerS,
+                FigureKey::DrainPerS,
+                FigureKey::ReplayedPerS,
+            ]
+            .into_iter()
+            .find_map(shown)?;
+            let rest = match run
+                .figure(FigureKey::Refused)
+                .filter(|refused| *refused > 0.0)
+            {
                 Some(refused) => format!("the server refused {}", show(refused)),
                 None if run.interrupted => "the run was interrupted".into(),
                 None => "none was lost".into(),
@@ -77,7 +85,7 @@ fn storm(run: &RunResult) -> Option<String> {
         1.0 => Some("1 failed attempt was retried".to_owned()),
         count => Some(format!("{} failed attempts were retried", show(count))),
     };
-    let end = match shown("all_back_s") {
+    let end = match shown(FigureKey::AllBackS) {
         Some(back_s) => Some(format!(
             "the clients that lost their connection were back within {back_s} s of noticing it"
         )),
@@ -92,14 +100,14 @@ fn storm(run: &RunResult) -> Option<String> {
     };
     Some(format!(
         "{} clients connected in {} s, {rest}.",
-        shown("connected")?,
-        shown("elapsed_s")?
+        shown(FigureKey::Connected)?,
+        shown(FigureKey::ElapsedS)?
     ))
 }
 
 /// Only a storm with `--retry` has the figure, but a client of any storm tries another server.
 fn failed_attempts(run: &RunResult) -> f64 {
-    run.figure("turned_away").unwrap_or_else(|| {
+    run.figure(FigureKey::TurnedAway).unwrap_or_else(|| {
         let failures = run.failures.iter().flatten();
         failures
             .filter(|failure| failure.kind == FailureKind::FailedAttempt.name())

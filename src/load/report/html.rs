@@ -8,6 +8,7 @@ use super::chart::{self, Gap, Line};
 use super::file::RunResult;
 use super::headline::headlines;
 use super::tables::{self, Table};
+use super::{FigureKey, TimesKey};
 
 const STYLE: &str = "
 body { font: 15px/1.5 system-ui, sans-serif; color: #1c2430; background: white; max-width: 62rem; margin: 2rem auto; padding: 0 1rem; overflow-wrap: break-word }
@@ -145,10 +146,10 @@ fn line<'a>(run: &'a RunResult, slices: &'a [Slice]) -> Line<'a> {
         return Line::storm(run.name(), slices);
     }
     let gap = run
-        .figure("gap_start_s")
-        .zip(run.times_ms.get("subscriber_gap"));
+        .figure(FigureKey::GapStartS)
+        .zip(run.times(TimesKey::SubscriberGap));
     let gap = gap.map(|(start_s, times)| Gap {
-        normal_ms: run.figure("message_spacing_ms"),
+        normal_ms: run.figure(FigureKey::MessageSpacingMs),
         start_ms: start_s * 1000.0,
         length_ms: times.max,
     });

@@ -4,73 +4,84 @@
 
 use serde_json::{Map, Value};
 
-/// Key, label and unit.
-const FIGURES: &[(&str, &str, &str)] = &[
-    ("readings_missing", "readings missing", ""),
-    ("commands_missing", "commands missing", ""),
-    ("events_missing", "lifecycle events missing", ""),
-    ("states_wrong", "wrong states", ""),
-    ("not_back", "clients not back", ""),
-    ("all_back_s", "time until all were back", "s"),
-    ("readings", "readings acknowledged", ""),
-    ("commands", "commands acknowledged", ""),
-    ("events", "lifecycle events received", ""),
-    ("states", "states checked", ""),
-    ("wills", "Wills received", ""),
-    ("connects_per_s", "connects", "per second"),
-    ("connected", "clients connected", ""),
-    ("not_connected", "clients not connected", ""),
-    ("turned_away", "failed attempts", ""),
-    ("resumed", "TLS sessions resumed", ""),
-    ("sessions_resumed", "MQTT sessions resumed", ""),
-    ("elapsed_s", "from the first SYN to the last CONNACK", "s"),
-    ("fill_per_s", "messages queued", "per second"),
-    ("drain_per_s", "messages drained", "per second"),
-    ("stored_per_s", "events stored", "per second"),
-    ("replayed_per_s", "events replayed", "per second"),
-    ("received_per_s", "messages received", "per second"),
-    ("sent_per_s", "messages sent", "per second"),
-    ("measured_s", "time measured", "s"),
-    ("measured_messages", "messages received in that time", ""),
-    ("retained", "messages retained in all", ""),
-    ("sent", "sent in all", ""),
-    ("acknowledged", "acknowledged in all", ""),
-    ("refused", "refused in all", ""),
-    ("received", "received in all", ""),
-    ("lost", "acknowledged messages lost", ""),
-    ("doubled", "messages duplicated", ""),
-    ("out_of_order", "messages out of order", ""),
-    ("connections_lost", "connections lost", ""),
-    ("gap_start_s", "start of the longest subscriber gap", "s"),
-    (
-        "message_spacing_ms",
-        "normal gap between a pair's messages",
-        "ms",
-    ),
-];
+/// Defines an enum of keys, and a table with the name and the texts of each, in the order shown.
+macro_rules! keys {
+    ($(#[$doc:meta])* $kind:ident, $table:ident: $row:ty, $($key:ident => $name:literal, $($text:literal),+;)+) => {
+        $(#[$doc])*
+        #[derive(Debug, Clone, Copy)]
+        pub(crate) enum $kind {
+            $($key),+
+        }
 
-/// Key and label of the latency summaries.
-const TIMES: &[(&str, &str)] = &[
-    ("connect", "SYN to CONNACK"),
-    ("subscribe", "SYN to SUBACK"),
-    ("latency", "scheduled until received"),
-    ("acknowledged", "scheduled until acknowledged"),
-    (
-        "others_latency",
-        "other devices in an outage: until received",
-    ),
-    (
-        "others_acknowledged",
-        "other devices in an outage: until acknowledged",
-    ),
-    ("command_latency", "commands: until received"),
-    ("reconnect", "time to reconnect"),
-    (
-        "publisher_gap",
-        "publishers: longest without an acknowledgement",
-    ),
-    ("subscriber_gap", "subscribers: longest without a message"),
-];
+        impl $kind {
+            /// The key in a result file.
+            pub(crate) fn name(self) -> &'static str {
+                match self {
+                    $(Self::$key => $name),+
+                }
+            }
+        }
+
+        const $table: &[$row] = &[$(($name, $($text),+)),+];
+    };
+}
+
+keys! {
+    /// A measured value. Its texts are its label and its unit.
+    FigureKey, FIGURES: (&str, &str, &str),
+    ReadingsMissing => "readings_missing", "readings missing", "";
+    CommandsMissing => "commands_missing", "commands missing", "";
+    EventsMissing => "events_missing", "lifecycle events missing", "";
+    StatesWrong => "states_wrong", "wrong states", "";
+    NotBack => "not_back", "clients not back", "";
+    AllBackS => "all_back_s", "time until all were back", "s";
+    Readings => "readings", "readings acknowledged", "";
+    Commands => "commands", "commands acknowledged", "";
+    Events => "events", "lifecycle events received", "";
+    States => "states", "states checked", "";
+    Wills => "wills", "Wills received", "";
+    ConnectsPerS => "connects_per_s", "connects", "per second";
+    Connected => "connected", "clients connected", "";
+    NotConnected => "not_connected", "clients not connected", "";
+    TurnedAway => "turned_away", "failed attempts", "";
+    Resumed => "resumed", "TLS sessions resumed", "";
+    SessionsResumed => "sessions_resumed", "MQTT sessions resumed", "";
+    ElapsedS => "elapsed_s", "from the first SYN to the last CONNACK", "s";
+    FillPerS => "fill_per_s", "messages queued", "per second";
+    DrainPerS => "drain_per_s", "messages drained", "per second";
+    StoredPerS => "stored_per_s", "events stored", "per second";
+    ReplayedPerS => "replayed_per_s", "events replayed", "per second";
+    ReceivedPerS => "received_per_s", "messages received", "per second";
+    SentPerS => "sent_per_s", "messages sent", "per second";
+    MeasuredS => "measured_s", "time measured", "s";
+    MeasuredMessages => "measured_messages", "messages received in that time", "";
+    Retained => "retained", "messages retained in all", "";
+    Sent => "sent", "sent in all", "";
+    Acknowledged => "acknowledged", "acknowledged in all", "";
+    Refused => "refused", "refused in all", "";
+    Received => "received", "received in all", "";
+    Lost => "lost", "acknowledged messages lost", "";
+    Doubled => "doubled", "messages duplicated", "";
+    OutOfOrder => "out_of_order", "messages out of order", "";
+    ConnectionsLost => "connections_lost", "connections lost", "";
+    GapStartS => "gap_start_s", "start of the longest subscriber gap", "s";
+    MessageSpacingMs => "message_spacing_ms", "normal gap between a pair's messages", "ms";
+}
+
+keys! {
+    /// A latency summary. Its text is its label.
+    TimesKey, TIMES: (&str, &str),
+    Connect => "connect", "SYN to CONNACK";
+    Subscribe => "subscribe", "SYN to SUBACK";
+    Latency => "latency", "scheduled until received";
+    Acknowledged => "acknowledged", "scheduled until acknowledged";
+    OthersLatency => "others_latency", "other devices in an outage: until received";
+    OthersAcknowledged => "others_acknowledged", "other devices in an outage: until acknowledged";
+    CommandLatency => "command_latency", "commands: until received";
+    Reconnect => "reconnect", "time to reconnect";
+    PublisherGap => "publisher_gap", "publishers: longest without an acknowledgement";
+    SubscriberGap => "subscriber_gap", "subscribers: longest without a message";
+}
 
 /// An unknown key, for example of a later release, is its own label.
 pub(super) fn figure<'a>(scene: &str, settings: &Map<String, Value>, key: &'a str) -> &'a str {

@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use self::file::RunResult;
+pub(crate) use self::labels::{FigureKey, TimesKey};
 use self::text::text_report;
 use crate::measure::latency::Times;
 use crate::measure::units::show;
@@ -130,7 +131,8 @@ impl Outcome {
             .map(|(_, _, times)| *times)
     }
 
-    pub(super) fn add(&mut self, key: &'static str, value: f64) {
+    pub(super) fn add(&mut self, key: FigureKey, value: f64) {
+        let key = key.name();
         let label = labels::figure(self.scene, &self.settings, key);
         self.figures.push(Figure {
             key,
@@ -140,7 +142,8 @@ impl Outcome {
         });
     }
 
-    pub(super) fn add_times(&mut self, key: &'static str, times: Times) {
+    pub(super) fn add_times(&mut self, key: TimesKey, times: Times) {
+        let key = key.name();
         self.times
             .push((key, labels::times(self.scene, key), times));
     }

@@ -10,7 +10,7 @@ use super::*;
 use crate::measure::reasons::{FailureKind, Reasons};
 
 /// Written by release 0.2.0.
-const RELEASED: &str = include_str!("fixtures/connect-0.2.0.json");
+const OLD_FILE: &str = include_str!("fixtures/connect-0.2.0.json");
 
 fn outcome() -> Outcome {
     let settings = json!({"servers": ["a:1883", "b:1883"], "qos": 1, "tls": true, "warm_up_s": 0.25, "rate": null});
@@ -19,10 +19,10 @@ fn outcome() -> Outcome {
         settings: settings.as_object().unwrap().clone(),
         ..Outcome::default()
     };
-    outcome.add("received_per_s", 47_600.0);
-    outcome.add("gap_start_s", 1.0);
+    outcome.add(FigureKey::ReceivedPerS, 47_600.0);
+    outcome.add(FigureKey::GapStartS, 1.0);
     outcome.add_times(
-        "subscriber_gap",
+        TimesKey::SubscriberGap,
         Times {
             count: 3,
             p99: 1.5,
@@ -131,9 +131,9 @@ fn a_saved_run_equals_the_original() {
 }
 
 #[test]
-fn every_key_of_a_released_file_is_read_and_still_written() {
-    let written = RunResult::parse(RELEASED.as_bytes()).unwrap().json();
-    for (key, value) in serde_json::from_str::<Map<String, Value>>(RELEASED).unwrap() {
+fn every_key_of_an_old_file_is_read_and_still_written() {
+    let written = RunResult::parse(OLD_FILE.as_bytes()).unwrap().json();
+    for (key, value) in serde_json::from_str::<Map<String, Value>>(OLD_FILE).unwrap() {
         assert_eq!(written[&key], value, "{key}");
     }
 }
@@ -141,7 +141,7 @@ fn every_key_of_a_released_file_is_read_and_still_written() {
 #[test]
 fn runs_of_different_releases_and_scenarios_are_shown_side_by_side() {
     let runs = [
-        RunResult::parse(RELEASED.as_bytes()).unwrap(),
+        RunResult::parse(OLD_FILE.as_bytes()).unwrap(),
         run("Server busy"),
     ];
     let parts = [
@@ -163,11 +163,13 @@ fn runs_of_different_releases_and_scenarios_are_shown_side_by_side() {
 
 #[test]
 fn a_file_with_a_byte_order_mark_is_read() {
-    let marked = format!("\u{feff}{RELEASED}");
+    let marked = format!("\u{feff}{OLD_FILE}");
     let utf16: Vec<u8> = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
     for bytes in [marked.as_bytes(), &utf16] {
         assert_eq!(
-            RunResult::parse(bytes).unwrap().figure("connected"),
+            RunResult::parse(bytes)
+                .unwrap()
+                .figure(FigureKey::Connected),
             Some(20.0)
         );
     }
@@ -179,7 +181,7 @@ fn other_files_are_refused_with_the_reason() {
         (b"\n", "empty"),
         (b"<!DOCTYPE html>", "JSON object"),
         (b"{}", "missing field `scene`"),
-        (&RELEASED.as_bytes()[..200], "at line"),
+        (&OLD_FILE.as_bytes()[..200], "at line"),
         (b"\x1f\x8b", "not valid UTF-8"),
     ];
     for (bytes, reason) in cases {
@@ -209,7 +211,7 @@ fn a_report_begins_with_its_result() {
         scene: "failover",
         ..Outcome::default()
     };
-    calm.add("connections_lost", 0.0);
+    calm.add(FigureKey::ConnectionsLost, 0.0);
     for (run, start) in [
         (run("busy"), "The run failed: 2 acknowledged messages lost."),
         (
@@ -217,7 +219,7 @@ fn a_report_begins_with_its_result() {
             "Nothing is missing, but no connection was lost",
         ),
         (
-            RunResult::parse(RELEASED.as_bytes()).unwrap(),
+            RunResult::parse(OLD_FILE.as_bytes()).unwrap(),
             "20 clients connected in",
         ),
     ] {
@@ -233,16 +235,16 @@ fn a_report_begins_with_its_result() {
 #[test]
 fn the_first_sentence_of_a_storm_names_its_retries() {
     let back = "the clients that lost their connection were back within 2 s of noticing it";
-    let cases: [(&[(&str, f64)], u64, &str); 4] = [
-        (&[("turned_away", 0.0)], 0, "and none failed"),
+    let cases: [(&[(FigureKey, f64)], u64, &str); 4] = [
+        (&[(FigureKey::TurnedAway, 0.0)], 0, "and none failed"),
         (
-            &[("turned_away", 418.0)],
+            &[(FigureKey::TurnedAway, 418.0)],
             0,
             "and 418 failed attempts were retried",
         ),
         (&[], 1, "and 1 failed attempt was retried"),
         (
-            &[("all_back_s", 2.0)],
+            &[(FigureKey::AllBackS, 2.0)],
             7,
             &format!("7 failed attempts were retried, and {back}"),
         ),
@@ -252,7 +254,7 @@ fn the_first_sentence_of_a_storm_names_its_retries() {
             scene: "connect",
             ..Outcome::default()
         };
-        for &(key, value) in [("connected", 6000.0), ("elapsed_s", 18.0)]
+        for &(key, value) in [(FigureKey::Connected, 6000.0), (FigureKey::ElapsedS, 18.0)]
             .iter()
             .chain(figures)
         {
@@ -326,7 +328,7 @@ fn text_from_a_server_is_escaped() {
 #[test]
 fn a_gap_is_shown_beside_the_normal_gap() {
     let mut outcome = outcome();
-    outcome.add("message_spacing_ms", 100.0);
+    outcome.add(FigureKey::MessageSpacingMs, 100.0);
     let runs = [RunResult::new(&outcome, &Details::default(), UNIX_EPOCH)];
     assert_contains(
         &text_report(&runs),

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 
 use serde_json::Value;
 
+use super::FigureKey;
 use super::file::RunResult;
 use super::labels;
 use crate::measure::units::show;
@@ -87,7 +88,10 @@ pub(super) fn figures(runs: &[RunResult]) -> Table {
                 "per second" => format!("{label} per second"),
                 unit => format!("{label} ({unit})"),
             };
-            (label, run.figure(key).map_or(MISSING.to_owned(), show))
+            (
+                label,
+                run.figure_named(key).map_or(MISSING.to_owned(), show),
+            )
         };
         let busy = run.load_tool.busiest_thread;
         let busy = busy.map(|busy| {
@@ -152,13 +156,18 @@ pub(super) fn failures(runs: &[RunResult]) -> Table {
                 })
                 .collect(),
             None => {
-                let keys = ["turned_away", "connections_lost", "refused"];
+                let keys = [
+                    FigureKey::TurnedAway,
+                    FigureKey::ConnectionsLost,
+                    FigureKey::Refused,
+                ]
+                .map(FigureKey::name);
                 let counted = run
                     .figure_labels
                     .iter()
                     .filter(|(key, _)| keys.contains(&key.as_str()));
                 let entry = |(key, label): &(String, String)| {
-                    let count = run.figure(key).filter(|count| *count > 0.0)?;
+                    let count = run.figure_named(key).filter(|count| *count > 0.0)?;
                     Some((format!("{label}: reason {NOT_RECORDED}"), show(count)))
                 };
                 counted.filter_map(entry).collect()

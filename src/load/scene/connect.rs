@@ -27,15 +27,15 @@ use crate::mqtt::packet::Connect;
 use crate::net::balancer::Attempts;
 use crate::net::client::{Client, Session, connect_packet};
 use crate::net::connection::Connection;
-use crate::report::Outcome;
 use crate::report::file::Details;
 use crate::report::progress;
+use crate::report::{FigureKey, Outcome, TimesKey};
 use crate::traffic::numbering::share;
 use crate::worker::drive::{Idle, drive};
 use crate::worker::pace::PreciseTimer;
 use crate::worker::thread::{Phase, Thread};
 use crate::worker::worker_pool::{self, FINISH, Halt, PoolSettings, Step, WorkerLink, WorkerPool};
-use crate::{ConnectPace, ConnectPlan, ConnectSteps, Failure, Mark, Observer};
+use crate::{ConnectPace, ConnectPlan, Failure, Mark, Observer};
 
 const READY: Step = 1;
 const GO: Step = 2;
@@ -50,7 +50,6 @@ const REMOVE_WITHIN: Duration = Duration::from_secs(10);
 
 pub(super) async fn run(
     plan: &ConnectPlan,
-    steps: ConnectSteps,
     names: Arc<Names>,
     setting: PoolSettings,
     outcome: &mut Outcome,
@@ -58,12 +57,12 @@ pub(super) async fn run(
 ) -> Result<Details, Failure> {
     let threads = setting.threads;
     let is_tls = names.target.is_tls();
-    let prepares = steps.resume || names.target.resumes();
+    let prepares = plan.steps.resume || names.target.resumes();
     let outages = Arc::new(Mutex::new(Outages::new(plan.clients)));
     let shared = (plan.clone(), Arc::clone(&outages));
     let mut pool = worker_pool::start(setting, move |thread, link| {
         let (plan, outages) = shared.clone();
-        work(plan, steps, Arc::clone(&names), outages, thread, link)
+        work(plan, Arc::clone(&names), outages, thread, link)
     })?;
     let storm = storm(plan, prepares, &mut pool, observer).await;
     let totals = pool.totals();
@@ -71,13 +70,13 @@ pub(super) async fn run(
     let all_back_ns = outages.lock().summary().longest_ns;
     let parts = pool.finish(DISCONNECT_WITHIN).await;
     let details = pool.details();
-    report(plan, steps, is_tls, parts, &details.reasons, outcome);
-    outcome.add("lost", totals.lost as f64);
+    report(plan, is_tls, parts, &details.reasons, outcome);
+    outcome.add(FigureKey::Lost, totals.lost as f64);
     if plan.retry.is_some() && totals.lost > 0 {
-        outcome.add("not_back", not_back as f64);
+        outcome.add(FigureKey::NotBack, not_back as f64);
         outcome.fault_if(not_back, "clients not back at the end of --hold");
         if let Some(ns) = all_back_ns {
-            outcome.add("all_back_s", seconds(ns));
+            outcome.add(FigureKey::AllBackS, seconds(ns));
         }
     }
     conclude(
@@ -146,7 +145,6 @@ fn expected(plan: &ConnectPlan) -> Duration {
 
 fn report(
     plan: &ConnectPlan,
-    steps: ConnectSteps,
     is_tls: bool,
     parts: Vec<WorkerResult>,
     reasons: &Reasons,
@@ -183,16 +181,16 @@ fn report(
         .unwrap_or(0);
     let elapsed = seconds(last_ns.saturating_sub(first_ns));
     outcome.add(
-        "connects_per_s",
+        FigureKey::ConnectsPerS,
         if elapsed > 0.0 {
             handshakes.len() as f64 / elapsed
         } else {
             0.0
         },
     );
-    outcome.add("connected", handshakes.len() as f64);
+    outcome.add(FigureKey::Connected, handshakes.len() as f64);
     outcome.add(
-        "not_connected",
+        FigureKey::NotConnected,
         plan.clients.saturating_sub(handshakes.len()) as f64,
     );
     let mut failed_attempts = 0;
@@ -207,27 +205,30 @@ fn report(
         }
     }
     if plan.retry.is_some() {
-        outcome.add("turned_away", failed_attempts as f64);
+        outcome.add(FigureKey::TurnedAway, failed_attempts as f64);
     }
     if is_tls {
-        outcome.add("resumed", count(|handshake| handshake.tls_resumed) as f64);
+        outcome.add(
+            FigureKey::Resumed,
+            count(|handshake| handshake.tls_resumed) as f64,
+        );
     }
     if plan.session_expiry_s > 0 {
         outcome.add(
-            "sessions_resumed",
+            FigureKey::SessionsResumed,
             count(|handshake| handshake.session_present) as f64,
         );
     }
-    if steps.resume {
+    if plan.steps.resume {
         outcome.fault_if(
             count(|handshake| !handshake.session_present),
             "sessions were not resumed: they expired or were lost",
         );
     }
-    outcome.add("elapsed_s", elapsed);
-    outcome.add_times("connect", times(|handshake| handshake.connack_ns));
-    if steps.subscribe {
-        outcome.add_times("subscribe", times(|handshake| handshake.ended_ns));
+    outcome.add(FigureKey::ElapsedS, elapsed);
+    outcome.add_times(TimesKey::Connect, times(|handshake| handshake.connack_ns));
+    if plan.steps.subscribe {
+        outcome.add_times(TimesKey::Subscribe, times(|handshake| handshake.ended_ns));
     }
     let mut connacks_ns: Vec<u64> = handshakes
         .iter()
@@ -263,7 +264,6 @@ struct WorkerResult {
 /// One thread's clients.
 struct Clients {
     plan: ConnectPlan,
-    steps: ConnectSteps,
     names: Arc<Names>,
     outages: Arc<Mutex<Outages>>,
     thread: Rc<Thread>,
@@ -278,7 +278,6 @@ struct Clients {
 
 async fn work(
     plan: ConnectPlan,
-    steps: ConnectSteps,
     names: Arc<Names>,
     outages: Arc<Mutex<Outages>>,
     thread: Rc<Thread>,
@@ -287,7 +286,6 @@ async fn work(
     let numbers: Box<dyn Iterator<Item = usize>> = Box::new(client_numbers(&thread, plan.clients));
     let group = Rc::new(Clients {
         plan,
-        steps,
         names,
         outages,
         thread: Rc::clone(&thread),
@@ -310,7 +308,7 @@ async fn work(
 
 impl Clients {
     async fn run(self: Rc<Self>, link: &mut WorkerLink) -> Result<(), Failure> {
-        if self.steps.resume {
+        if self.plan.steps.resume {
             self.create_sessions().await.map_err(|failure| {
                 Failure::Protocol(format!("cannot create the sessions: {failure}"))
             })?;
@@ -376,7 +374,7 @@ impl Clients {
     /// reports; `resumed` shows how many clients had a ticket.
     async fn fetch_tickets(&self) {
         // With rotating tickets, a client needs one of the previous server.
-        let offset = if self.steps.tls_other_server {
+        let offset = if self.plan.steps.tls_other_server {
             self.names.target.servers.len() - 1
         } else {
             0
@@ -576,7 +574,7 @@ impl Clients {
         if self.removes_sessions() {
             self.offline.borrow_mut().insert(number);
         }
-        if self.steps.subscribe {
+        if self.plan.steps.subscribe {
             client
                 .subscribe_discarding(&topic(&self.names.topics, number), QoS::AtLeastOnce)
                 .await?;

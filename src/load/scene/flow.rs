@@ -22,8 +22,8 @@ use crate::measure::verifier::{OrderedVerifier, UnorderedVerifier};
 use crate::mqtt::QoS;
 use crate::mqtt::packet::PublishProperties;
 use crate::net::client::Session;
-use crate::report::Outcome;
 use crate::report::file::Details;
+use crate::report::{FigureKey, Outcome, TimesKey};
 use crate::traffic::numbering::Numbering;
 use crate::traffic::publisher::Publisher;
 use crate::traffic::subscriber::{Subscriber, Verifier};
@@ -156,22 +156,25 @@ fn report(
         let elapsed = seconds(end.at_ns.saturating_sub(begin.at_ns)).max(1e-9);
         let rate = |after: u64, before: u64| after.saturating_sub(before) as f64 / elapsed;
         outcome.add(
-            "received_per_s",
+            FigureKey::ReceivedPerS,
             rate(end.totals.received, begin.totals.received),
         );
-        outcome.add("sent_per_s", rate(end.totals.sent, begin.totals.sent));
-        outcome.add("measured_s", elapsed);
         outcome.add(
-            "measured_messages",
+            FigureKey::SentPerS,
+            rate(end.totals.sent, begin.totals.sent),
+        );
+        outcome.add(FigureKey::MeasuredS, elapsed);
+        outcome.add(
+            FigureKey::MeasuredMessages,
             end.totals.received.saturating_sub(begin.totals.received) as f64,
         );
     }
-    outcome.add("sent", totals.sent as f64);
+    outcome.add(FigureKey::Sent, totals.sent as f64);
     if plan.qos != QoS::AtMostOnce {
-        outcome.add("acknowledged", totals.acked as f64);
-        outcome.add("refused", totals.refused as f64);
+        outcome.add(FigureKey::Acknowledged, totals.acked as f64);
+        outcome.add(FigureKey::Refused, totals.refused as f64);
     }
-    outcome.add("received", totals.received as f64);
+    outcome.add(FigureKey::Received, totals.received as f64);
     let mut records = Vec::new();
     let mut longest_gap = None;
     for part in parts {
@@ -193,24 +196,24 @@ fn report(
     if pool.failures.is_empty() {
         verdict.add_faults(rules, outcome);
     }
-    outcome.add_times("latency", pool.times.latency.times());
+    outcome.add_times(TimesKey::Latency, pool.times.latency.times());
     if plan.qos != QoS::AtMostOnce {
-        outcome.add_times("acknowledged", pool.times.acknowledged.times());
+        outcome.add_times(TimesKey::Acknowledged, pool.times.acknowledged.times());
     }
     if plan.failover {
         report_lost_connections(totals.lost, outcome);
         if let Some(gap) = longest_gap {
-            outcome.add("gap_start_s", seconds(gap.start_ns));
+            outcome.add(FigureKey::GapStartS, seconds(gap.start_ns));
         }
         if let Some(rate) = plan.rate {
             let spacing_ms = 1000.0 * plan.shape.publishers() as f64 / rate;
-            outcome.add("message_spacing_ms", spacing_ms);
+            outcome.add(FigureKey::MessageSpacingMs, spacing_ms);
         }
-        outcome.add_times("reconnect", reconnect_times.times());
+        outcome.add_times(TimesKey::Reconnect, reconnect_times.times());
         if plan.qos != QoS::AtMostOnce {
-            outcome.add_times("publisher_gap", publishers.times());
+            outcome.add_times(TimesKey::PublisherGap, publishers.times());
         }
-        outcome.add_times("subscriber_gap", subscribers.times());
+        outcome.add_times(TimesKey::SubscriberGap, subscribers.times());
     }
 }
 

@@ -25,9 +25,7 @@ use rand::RngExt;
 use serde_json::json;
 
 use super::report::{Outcome, ToolUse};
-use super::{
-    Common, ConnectSteps, Failure, Observer, PatternPlan, PatternScene, Plan, Scene, TargetPlan,
-};
+use super::{Common, Failure, Observer, PatternPlan, PatternScene, Plan, Scene, TargetPlan};
 use crate::measure::counters::{Counters, add};
 use crate::measure::latency::Latency;
 use crate::measure::reasons::FailureKind;
@@ -38,6 +36,7 @@ use crate::net::balancer::Balancer;
 use crate::net::client::{Client, Session, connect_packet};
 use crate::net::connection::Connection;
 use crate::net::target::Target;
+use crate::report::FigureKey;
 use crate::report::file::Details;
 use crate::report::progress::Progress;
 use crate::traffic::numbering::share;
@@ -60,7 +59,6 @@ const SESSION_S: u32 = 3600;
 
 pub(super) async fn run(
     plan: &Plan,
-    steps: ConnectSteps,
     target: Target,
     observer: &mut dyn Observer,
 ) -> Result<(Outcome, Details), Failure> {
@@ -73,13 +71,11 @@ pub(super) async fn run(
     let setting = pool_settings(&plan.common, &plan.target, plan.payload_bytes(), tag);
     let mut outcome = Outcome {
         scene: plan.name(),
-        settings: settings::of_plan(plan, steps),
+        settings: settings::of_plan(plan),
         ..Outcome::default()
     };
     let details = match &plan.scene {
-        Scene::Connect(scene) => {
-            connect::run(scene, steps, names, setting, &mut outcome, observer).await
-        }
+        Scene::Connect(scene) => connect::run(scene, names, setting, &mut outcome, observer).await,
         Scene::Flow(scene) => flow::run(scene, None, names, setting, &mut outcome, observer).await,
         Scene::Retained(scene) => {
             retained::run(scene, names, setting, &mut outcome, observer).await
@@ -126,9 +122,7 @@ pub(super) async fn run_pattern(
     if let Some(plain) = plan.flow()
         && let Scene::Flow(scene) = &plain.scene
     {
-        outcome
-            .settings
-            .extend(settings::of_plan(&plain, ConnectSteps::default()));
+        outcome.settings.extend(settings::of_plan(&plain));
         details = flow::run(
             scene,
             Some(&plan.scene),
@@ -576,7 +570,7 @@ fn start_publishing(thread: &Rc<Thread>, link: &WorkerLink, publishers: &[Rc<Ref
 
 /// Without the note, a run in which no server was stopped would look like a perfect failover.
 fn report_lost_connections(count: u64, outcome: &mut Outcome) {
-    outcome.add("connections_lost", count as f64);
+    outcome.add(FigureKey::ConnectionsLost, count as f64);
     if count == 0 {
         outcome.notes.insert(
             0,

@@ -19,8 +19,8 @@ use crate::measure::stamp::{Template, topic};
 use crate::measure::units::seconds;
 use crate::measure::verifier::OrderedVerifier;
 use crate::net::client::Session;
-use crate::report::Outcome;
 use crate::report::file::Details;
+use crate::report::{FigureKey, Outcome, TimesKey};
 use crate::traffic::numbering::{Numbering, share};
 use crate::traffic::publisher::Publisher;
 use crate::traffic::subscriber::{Subscriber, Verifier};
@@ -59,12 +59,12 @@ pub(super) async fn run(
     let result = measure(plan, &mut pool, observer, &mut rates).await;
     let parts: Vec<Records> = pool.finish(DISCONNECT_WITHIN).await;
     let totals = pool.totals();
-    outcome.add("fill_per_s", rates.fill);
-    outcome.add("drain_per_s", rates.drain);
-    outcome.add("sent", totals.sent as f64);
-    outcome.add("acknowledged", totals.acked as f64);
-    outcome.add("refused", totals.refused as f64);
-    outcome.add("received", totals.received as f64);
+    outcome.add(FigureKey::FillPerS, rates.fill);
+    outcome.add(FigureKey::DrainPerS, rates.drain);
+    outcome.add(FigureKey::Sent, totals.sent as f64);
+    outcome.add(FigureKey::Acknowledged, totals.acked as f64);
+    outcome.add(FigureKey::Refused, totals.refused as f64);
+    outcome.add(FigureKey::Received, totals.received as f64);
     let rules = Rules {
         qos: plan.qos,
         ordered: true,
@@ -75,7 +75,7 @@ pub(super) async fn run(
     if pool.failures.is_empty() && rates.reconnected {
         verdict.add_faults(rules, outcome);
     }
-    outcome.add_times("acknowledged", pool.times.acknowledged.times());
+    outcome.add_times(TimesKey::Acknowledged, pool.times.acknowledged.times());
     conclude(&mut pool, threads, false, outcome);
     match result {
         Ok(Err(failure)) => return Err(failure),

@@ -11,7 +11,7 @@ use crate::measure::stamp::{Message, Stamp, Template};
 use crate::mqtt::{Packet, QoS};
 use crate::net::client::{Client, Session};
 use crate::net::grpc::{EventReceive, GrpcClient};
-use crate::report::Outcome;
+use crate::report::{FigureKey, Outcome};
 use crate::{Failure, Mark, Observer, ReplayPlan};
 
 pub(super) async fn run(
@@ -47,7 +47,7 @@ pub(super) async fn run(
     let began = Instant::now();
     store(plan, names, run, &mut publisher).await?;
     outcome.add(
-        "stored_per_s",
+        FigureKey::StoredPerS,
         plan.events as f64 / began.elapsed().as_secs_f64(),
     );
     publisher.disconnect().await?;
@@ -78,10 +78,10 @@ pub(super) async fn run(
         replayed = stamp.sequence + 1;
     }
     outcome.add(
-        "replayed_per_s",
+        FigureKey::ReplayedPerS,
         plan.events as f64 / began.elapsed().as_secs_f64(),
     );
-    outcome.add("out_of_order", wrong as f64);
+    outcome.add(FigureKey::OutOfOrder, wrong as f64);
     outcome.fault_if(
         wrong,
         "gaps or repeats in the replay; the store's retention must hold all events",

@@ -18,8 +18,8 @@ use crate::measure::verifier::UnorderedVerifier;
 use crate::mqtt::QoS;
 use crate::mqtt::packet::RetainHandling;
 use crate::net::client::Session;
-use crate::report::Outcome;
 use crate::report::file::Details;
+use crate::report::{FigureKey, Outcome, TimesKey};
 use crate::traffic::numbering::{Numbering, share};
 use crate::traffic::publisher::Publisher;
 use crate::traffic::subscriber::{Subscriber, Verifier};
@@ -77,11 +77,11 @@ pub(super) async fn run(
         }
     }
     let parts: Vec<Records> = pool.finish(DISCONNECT_WITHIN).await;
-    outcome.add("fill_per_s", rates.fill);
-    outcome.add("received_per_s", rates.read);
-    outcome.add("retained", rates.filled as f64);
-    outcome.add("refused", totals.refused as f64);
-    outcome.add("received", totals.received as f64);
+    outcome.add(FigureKey::FillPerS, rates.fill);
+    outcome.add(FigureKey::ReceivedPerS, rates.read);
+    outcome.add(FigureKey::Retained, rates.filled as f64);
+    outcome.add(FigureKey::Refused, totals.refused as f64);
+    outcome.add(FigureKey::Received, totals.received as f64);
     let rules = Rules {
         qos: plan.qos,
         ordered: false,
@@ -95,7 +95,7 @@ pub(super) async fn run(
             outcome.fault_if(verdict.lost, "retained messages lost");
         }
     }
-    outcome.add_times("acknowledged", pool.times.acknowledged.times());
+    outcome.add_times(TimesKey::Acknowledged, pool.times.acknowledged.times());
     conclude(&mut pool, threads, false, outcome);
     match result {
         Ok(Err(failure)) => return Err(failure),

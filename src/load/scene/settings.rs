@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde_json::{Map, Value, json};
 
-use crate::{Common, ConnectPace, ConnectSteps, FleetPlan, Plan, Scene, TargetPlan};
+use crate::{Common, ConnectPace, FleetPlan, Plan, Scene, TargetPlan};
 
 pub(super) fn of_target(target: &TargetPlan) -> Map<String, Value> {
     let tls = target.tls.as_ref();
@@ -73,7 +73,7 @@ pub(super) fn of_fleet(plan: &FleetPlan) -> Map<String, Value> {
     map
 }
 
-pub(super) fn of_plan(plan: &Plan, steps: ConnectSteps) -> Map<String, Value> {
+pub(super) fn of_plan(plan: &Plan) -> Map<String, Value> {
     let mut map = of_run(&plan.target, &plan.common);
     let mut add = |name: &str, value: Value| _ = map.insert(name.to_owned(), value);
     let seconds = |time: Duration| json!(time.as_secs_f64());
@@ -90,12 +90,12 @@ pub(super) fn of_plan(plan: &Plan, steps: ConnectSteps) -> Map<String, Value> {
             add("hold_s", seconds(scene.hold));
             add("retry_s", json!(scene.retry.map(seconds)));
             add("keep", json!(scene.keep));
-            add("subscribe", json!(steps.subscribe));
-            add("resume", json!(steps.resume));
-            if steps.tls_other_server {
+            add("subscribe", json!(scene.steps.subscribe));
+            add("resume", json!(scene.steps.resume));
+            if scene.steps.tls_other_server {
                 add("tls_other_server", json!(true));
             }
-            if steps.no_post_quantum {
+            if scene.steps.no_post_quantum {
                 add("no_post_quantum", json!(true));
             }
         }

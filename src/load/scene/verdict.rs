@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use crate::measure::units::show;
 use crate::measure::verifier::{OrderedVerifier, Sent, UnorderedVerifier};
 use crate::mqtt::QoS;
-use crate::report::Outcome;
+use crate::report::{FigureKey, Outcome};
 use crate::traffic::publisher::Publisher;
 use crate::traffic::subscriber::{Subscriber, Verifier};
 
@@ -138,9 +138,9 @@ impl Records {
 
 impl Verdict {
     pub(super) fn report(&self, outcome: &mut Outcome) {
-        outcome.add("lost", self.lost as f64);
-        outcome.add("doubled", self.duplicates as f64);
-        outcome.add("out_of_order", self.out_of_order as f64);
+        outcome.add(FigureKey::Lost, self.lost as f64);
+        outcome.add(FigureKey::Doubled, self.duplicates as f64);
+        outcome.add(FigureKey::OutOfOrder, self.out_of_order as f64);
         if self.foreign > 0 {
             outcome.notes.push(format!(
                 "{} messages did not belong to this run",

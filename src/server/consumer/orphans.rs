@@ -34,7 +34,7 @@ pub(super) async fn run(client: InternalClient) {
         }
         // A member that does not answer may have the connector configured.
         let members = cluster.status().members;
-        let answers = join_all(members.iter().map(|member| client.connectors_of(member.0))).await;
+        let answers = join_all(members.iter().map(|member| client.connectors_of(member.id))).await;
         let Some(answers) = answers.into_iter().collect::<Option<Vec<_>>>() else {
             continue;
         };

@@ -172,7 +172,7 @@ async fn a_client_that_has_left_takes_no_token_unless_it_has_published() {
 }
 
 #[actix_rt::test]
-async fn setting_only_the_rate_of_the_default_keeps_the_released_burst() {
+async fn setting_only_the_rate_of_the_default_keeps_the_default_burst() {
     let pairs = connections(1).await;
     let backlog = Backlog::with_rate(ConnectOverload {
         rate: 100.0,

@@ -84,8 +84,8 @@ impl HealthSource for NodeHealth {
     fn cluster(&self) -> ClusterHealth {
         let status = self.cluster.status();
         let name = |id: u64| {
-            let known = status.members.iter().find(|member| member.0 == id);
-            known.map_or_else(|| format!("{id:016x}"), |member| member.1.clone())
+            let known = status.members.iter().find(|member| member.id == id);
+            known.map_or_else(|| format!("{id:016x}"), |member| member.name.clone())
         };
         ClusterHealth {
             node_name: status.node_name.clone(),
@@ -98,10 +98,10 @@ impl HealthSource for NodeHealth {
             nodes: status
                 .members
                 .iter()
-                .map(|(_, name, address, alive)| troupemq_http::NodeHealth {
-                    name: name.clone(),
-                    address: address.clone(),
-                    alive: *alive,
+                .map(|member| troupemq_http::NodeHealth {
+                    name: member.name.clone(),
+                    address: member.address.clone(),
+                    alive: member.is_reachable,
                 })
                 .collect(),
             groups: status

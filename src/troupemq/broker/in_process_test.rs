@@ -177,7 +177,7 @@ fn the_wait_for_retained_messages_lasts_until_they_are_stored() {
             QoS::ExactlyOnce,
             consumer::origin("test"),
         );
-        let pending = client.node().detours.enter(&message).unwrap();
+        let pending = client.node().retain_order.enter(&message).unwrap();
         let mut waiting = std::pin::pin!(client.wait_for_retained());
         tokio::time::pause();
         assert!(

@@ -131,7 +131,11 @@ impl Sampler {
             return;
         };
         let status = cluster.status();
-        let alive = status.members.iter().filter(|member| member.3).count();
+        let alive = status
+            .members
+            .iter()
+            .filter(|member| member.is_reachable)
+            .count();
         metrics.hivemq.cluster_nodes.set(gauge(alive));
         metrics
             .own
@@ -165,7 +169,11 @@ impl Sampler {
         metrics.vitals.set_quorum(margin, gauge(unreachable));
         metrics.vitals.set_cluster_version(
             cluster.cluster_version(),
-            status.members.into_iter().map(|member| member.1).collect(),
+            status
+                .members
+                .into_iter()
+                .map(|member| member.name)
+                .collect(),
             cluster.unfinished_upgrade().as_deref(),
         );
     }

@@ -19,9 +19,7 @@ use clap::builder::ArgPredicate;
 use clap::{Args, Subcommand};
 
 use super::{EXIT_CONFIG, write_line};
-use crate::load::{
-    self, Common, ConnectSteps, Failure, Plan, RunResult, Scene, TargetPlan, TlsPlan,
-};
+use crate::load::{self, Common, Failure, Plan, RunResult, Scene, TargetPlan, TlsPlan};
 use crate::mqtt::ProtocolVersion;
 pub(super) use fleet::FleetArgs;
 use output::{OutputArgs, Outputs, fail};
@@ -219,16 +217,16 @@ fn bench(command: &BenchCommand, out: &mut impl Write, err: &mut impl Write) -> 
 }
 
 fn run_mqtt(command: &MqttCommand, out: &mut impl Write, err: &mut impl Write) -> u8 {
-    let (steps, logins) = if let MqttCommand::Connect(arguments) = command {
-        (arguments.steps(), arguments.logins.as_deref())
+    let logins = if let MqttCommand::Connect(arguments) = command {
+        arguments.logins.as_deref()
     } else {
-        (ConnectSteps::default(), None)
+        None
     };
     let logins = match logins.map(credentials::logins).transpose() {
         Ok(logins) => logins.unwrap_or_default(),
         Err(failure) => return fail(&failure, err),
     };
-    let record = |plan: &Plan| load::record(plan, steps, logins, &mut marks::Marks);
+    let record = |plan: &Plan| load::record(plan, logins, &mut marks::Marks);
     prepare(command).run(record, out, err)
 }
 

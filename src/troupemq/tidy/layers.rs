@@ -123,7 +123,7 @@ fn storage_folders_import_only_from_lower_layers() {
         "file_log",
         "file_state",
         "directory",
-        "store",
+        "store migrate",
         "offline",
         "lib",
     ];

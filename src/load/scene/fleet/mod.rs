@@ -22,8 +22,8 @@ use self::ledger::{Audit, Ledger};
 use self::worker::WorkerResult;
 use super::{Names, SETUP_WITHIN, conclude, pool_settings, settings};
 use crate::measure::counters::Totals;
-use crate::report::Outcome;
 use crate::report::file::Details;
+use crate::report::{Outcome, TimesKey};
 use crate::worker::worker_pool::{self, Halt, Step, WorkerPool, messages_moved};
 use crate::{Failure, FleetPlan, Mark, Observer, Target};
 
@@ -87,8 +87,8 @@ pub(crate) async fn run(
     };
     match audit {
         Ok(audit) if pool.failures.is_empty() => {
-            outcome.add_times("latency", pool.times.latency.times());
-            outcome.add_times("acknowledged", pool.times.acknowledged.times());
+            outcome.add_times(TimesKey::Latency, pool.times.latency.times());
+            outcome.add_times(TimesKey::Acknowledged, pool.times.acknowledged.times());
             result::report(&fleet, &audit, &totals, &outages, parts, &mut outcome);
         }
         Err(Halt::TooLong) => outcome

@@ -7,7 +7,7 @@ use crate::measure::counters::Totals;
 use crate::measure::latency::Latency;
 use crate::measure::outages::Summary;
 use crate::measure::units::seconds;
-use crate::report::Outcome;
+use crate::report::{FigureKey, Outcome, TimesKey};
 use crate::scene::report_lost_connections;
 use crate::scene::verdict::{RETAINED_LIMITS, Records, Rules, Verdict};
 
@@ -42,23 +42,26 @@ pub(super) fn report(
     let count = |count: u64| Some(count as f64);
     let has_events = audit.events > 0;
     let figures = [
-        ("readings_missing", count(readings.lost)),
-        ("commands_missing", count(commands.lost)),
+        (FigureKey::ReadingsMissing, count(readings.lost)),
+        (FigureKey::CommandsMissing, count(commands.lost)),
         (
-            "events_missing",
+            FigureKey::EventsMissing,
             count(audit.events_missing).filter(|_| has_events),
         ),
-        ("states_wrong", count(audit.states_wrong)),
-        ("not_back", count(audit.not_back)),
-        ("all_back_s", outages.longest_ns.map(seconds)),
-        ("readings", count(readings_acknowledged)),
-        ("commands", count(commands_acknowledged)),
-        ("events", count(audit.events).filter(|_| has_events)),
-        ("states", count(audit.states)),
-        ("wills", count(audit.wills)),
-        ("refused", count(totals.refused)),
-        ("doubled", count(both.duplicates)),
-        ("out_of_order", count(both.out_of_order)),
+        (FigureKey::StatesWrong, count(audit.states_wrong)),
+        (FigureKey::NotBack, count(audit.not_back)),
+        (FigureKey::AllBackS, outages.longest_ns.map(seconds)),
+        (FigureKey::Readings, count(readings_acknowledged)),
+        (FigureKey::Commands, count(commands_acknowledged)),
+        (
+            FigureKey::Events,
+            count(audit.events).filter(|_| has_events),
+        ),
+        (FigureKey::States, count(audit.states)),
+        (FigureKey::Wills, count(audit.wills)),
+        (FigureKey::Refused, count(totals.refused)),
+        (FigureKey::Doubled, count(both.duplicates)),
+        (FigureKey::OutOfOrder, count(both.out_of_order)),
     ];
     for (key, value) in figures {
         if let Some(value) = value {
@@ -66,10 +69,10 @@ pub(super) fn report(
         }
     }
     report_lost_connections(totals.lost, outcome);
-    outcome.add_times("others_latency", outages.received);
-    outcome.add_times("others_acknowledged", outages.acknowledged);
-    outcome.add_times("command_latency", ledger.command_latency.times());
-    outcome.add_times("reconnect", reconnect_times.times());
+    outcome.add_times(TimesKey::OthersLatency, outages.received);
+    outcome.add_times(TimesKey::OthersAcknowledged, outages.acknowledged);
+    outcome.add_times(TimesKey::CommandLatency, ledger.command_latency.times());
+    outcome.add_times(TimesKey::Reconnect, reconnect_times.times());
 
     outcome.fault_if(readings.lost, "acknowledged readings missing");
     outcome.fault_if(commands.lost, "acknowledged commands missing");

@@ -70,7 +70,7 @@ pub use subscribe::retained;
 pub mod deregister {
     pub use crate::actor::client::close::deregister::propose;
     pub use crate::actor::client::connect::registering::{
-        NotRegistered, PendingRegistration as Claim, Registering,
+        NotRegistered, PendingRegistration, Registering,
     };
 }
 

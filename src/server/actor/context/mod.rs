@@ -113,14 +113,14 @@ pub struct ServerContext {
     /// The last outbox event of each shard that this node has passed to its own clients.
     pub(crate) outbox_handled: Mutex<BTreeMap<ShardId, Position>>,
     /// The pending takeover flushes.
-    pub settling: PendingTakeovers,
+    pub pending_takeovers: PendingTakeovers,
     /// Capacity reserved for retained messages that are not stored yet.
     pub retaining: RetainedReservations,
     pub(crate) unconsumed_retained: UnconsumedRetained,
     pub(crate) retained_changes: RetainedChanges,
     pub(crate) retained_digests: RetainedDigests,
     /// The order of each publisher's messages behind its retained ones.
-    pub detours: RetainOrder,
+    pub retain_order: RetainOrder,
     pub(crate) wills: RecentWills,
     pub(crate) held_connects: HeldConnects,
     pub(crate) tenant_connects: TenantConnects,
@@ -145,7 +145,7 @@ pub struct ServerContext {
     /// Admits the messages that are written to disk.
     pub disk: DiskBudget,
     /// QoS 0 messages that are buffered on unwritable sockets.
-    pub stuffed: AtomicUsize,
+    pub unflushed_qos0: AtomicUsize,
     /// `None` if reads are not throttled.
     pub throttle: Option<Throttle>,
     /// Set before the listeners open, if clients have rate limits.
@@ -201,12 +201,12 @@ impl ServerContext {
             groups: Groups::default(),
             peer_streams: PeerStreams::default(),
             outbox_handled: Mutex::default(),
-            settling: PendingTakeovers::default(),
+            pending_takeovers: PendingTakeovers::default(),
             retaining: RetainedReservations::default(),
             unconsumed_retained: UnconsumedRetained::default(),
             retained_changes: RetainedChanges::default(),
             retained_digests: RetainedDigests::default(),
-            detours: RetainOrder::default(),
+            retain_order: RetainOrder::default(),
             wills: RecentWills::new(&resources),
             held_connects: HeldConnects::default(),
             tenant_connects: TenantConnects::default(),
@@ -214,7 +214,7 @@ impl ServerContext {
             load: Load::default(),
             qos0_bytes: AtomicUsize::new(0),
             disk: DiskBudget::default(),
-            stuffed: AtomicUsize::new(0),
+            unflushed_qos0: AtomicUsize::new(0),
             connections: AtomicU64::new(0),
             connection_permits: AtomicU64::new(0),
             rebalancing: AtomicBool::new(false),

@@ -32,7 +32,7 @@ pub async fn disconnect_clients(
     by: Option<Instant>,
     goes_on: impl Fn() -> bool,
 ) -> u64 {
-    let told = Arc::new(AtomicU64::new(0));
+    let drained = Arc::new(AtomicU64::new(0));
     let (registered, max) = match selection {
         Selection::All => (false, u64::MAX),
         Selection::Some(count) => (true, count),
@@ -42,7 +42,7 @@ pub async fn disconnect_clients(
     let mut asked_before = 0;
     let mut turn = 0;
     loop {
-        let asked = told.load(Ordering::Relaxed);
+        let asked = drained.load(Ordering::Relaxed);
         let open = node.connections.load(Ordering::Relaxed);
         idle = if asked == asked_before { idle + 1 } else { 0 };
         asked_before = asked;
@@ -65,10 +65,10 @@ pub async fn disconnect_clients(
             .zip(shares(step, node.hubs().len(), turn))
         {
             if count > 0 {
-                hub.post(HubItem::PartWith {
+                hub.post(HubItem::Drain {
                     count,
                     registered,
-                    told: Arc::clone(&told),
+                    drained: Arc::clone(&drained),
                     max,
                 });
             }

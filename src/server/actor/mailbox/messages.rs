@@ -182,12 +182,12 @@ pub enum HubItem {
         reason_code: ReasonCode,
         tell_shard: bool,
     },
-    /// Drain up to `count` connections, and only registered ones if `registered` is set. `told`
+    /// Drain up to `count` connections, and only registered ones if `registered` is set. `drained`
     /// counts the drained connections of all hubs, up to `max`.
-    PartWith {
+    Drain {
         count: usize,
         registered: bool,
-        told: Arc<AtomicU64>,
+        drained: Arc<AtomicU64>,
         max: u64,
     },
 }

@@ -52,7 +52,7 @@ pub(crate) struct Sender {
 pub(crate) fn is_behind(node: &ServerContext, message: &Message) -> bool {
     message
         .publisher()
-        .is_some_and(|publisher| node.detours.routed(publisher).is_some())
+        .is_some_and(|publisher| node.retain_order.routed(publisher).is_some())
 }
 
 /// Whether an admitted message must wait for its retention, or for that of another one.
@@ -65,7 +65,7 @@ pub(crate) fn must_wait(
 ) -> bool {
     reserved.retained.is_some()
         && ((via_outbox && reserved.removes_older())
-            || (!via_outbox && (matches.any || node.detours.is_retaining(message)))
+            || (!via_outbox && (matches.any || node.retain_order.is_retaining(message)))
             || !Unconsumed::before(reserved.cluster, message, via_outbox).is_empty())
 }
 
@@ -81,7 +81,7 @@ pub(crate) fn route(
         return Published::Stored(Box::pin(std::future::ready(Err(SubmitError::Unavailable))));
     };
     let cluster = reserved.cluster.clone();
-    let (before, turn) = node.detours.enter_routing(&publisher);
+    let (before, turn) = node.retain_order.enter_routing(&publisher);
     if message.qos != QoS::AtMostOnce {
         Watched::each_usage(&node, matches, |usage| usage.mark_delayed());
     }
@@ -231,13 +231,13 @@ impl Retention {
         sender: &Sender,
     ) -> Self {
         let unconsumed = Unconsumed::before(cluster, &message, by_outbox);
-        let followed = (!by_outbox).then(|| node.detours.follow(&message));
+        let followed = (!by_outbox).then(|| node.retain_order.follow(&message));
         let (before, place) = followed.flatten().unzip();
         if !by_outbox && before.is_none() && unconsumed.is_empty() {
             return Self::Submitted(submit(cluster, &message, sender));
         }
         Self::Waiting {
-            place: place.or_else(|| node.detours.enter(&message)),
+            place: place.or_else(|| node.retain_order.enter(&message)),
             message,
             by_outbox,
             before,

@@ -251,7 +251,7 @@ pub(crate) fn route_via_outbox(
     // After PUBREC, every subscriber must find a retained message. It is in the outbox until the
     // topic's shard consumes it.
     let submitted: Submitted = if message.retain {
-        let place = place.or_else(|| node.detours.enter(message));
+        let place = place.or_else(|| node.retain_order.enter(message));
         let submitted = cluster.submit_in_two_steps(shard, command, Some(sequence));
         // A task, so that the message keeps its place even if the connection ends.
         let applied = tokio::spawn(async move {

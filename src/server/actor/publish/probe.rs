@@ -168,7 +168,7 @@ async fn reach_queue(
     via_outbox: bool,
 ) -> bool {
     if receiver.usage().take_delayed() {
-        node.detours.drained().await;
+        node.retain_order.drained().await;
     }
     let shard = receiver.shard(node);
     // A late view cannot overfill a queue. Only a node that drops messages needs a current one.

@@ -102,7 +102,7 @@ async fn flush(node: &ServerContext) -> Result<(), SubmitError> {
     let arbiters: Vec<_> = arbiters.collect();
     join_all(arbiters).await;
     drop(node.live.routing_retained.write());
-    node.detours.drained().await;
+    node.retain_order.drained().await;
     for shard in cluster.local_shards() {
         let span = || shard.submitter.bulk_span_ms();
         let Some((_, last_ms)) = span() else { continue };

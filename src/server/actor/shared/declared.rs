@@ -126,7 +126,7 @@ async fn withdraw_of_others(
         .status()
         .members
         .into_iter()
-        .map(|member| member.0)
+        .map(|member| member.id)
         .collect();
     // A member list without this node is not loaded yet.
     if !members.contains(&cluster.node()) {
@@ -174,7 +174,7 @@ fn log_differences(node: &ServerContext, cluster: &Cluster, logged: &mut BTreeSe
         .status()
         .members
         .into_iter()
-        .map(|member| (member.0, member.1))
+        .map(|member| (member.id, member.name))
         .collect();
     let new: Vec<_> = elsewhere
         .into_iter()

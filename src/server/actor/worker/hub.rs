@@ -562,26 +562,26 @@ impl Hub {
                     });
                 }
             }
-            HubItem::PartWith {
+            HubItem::Drain {
                 count,
                 registered,
-                told,
+                drained,
                 max,
-            } => self.drain(count, registered, &told, max),
+            } => self.drain(count, registered, &drained, max),
         }
     }
 
     /// Drains connections that are not draining yet, and only registered ones if `registered` is
     /// set.
-    fn drain(&self, count: usize, registered: bool, told: &AtomicU64, max: u64) {
+    fn drain(&self, count: usize, registered: bool, drained: &AtomicU64, max: u64) {
         let mut mailboxes = Vec::new();
         let mut clients = self.local.clients.borrow_mut();
         let candidates = clients
             .values_mut()
             .filter(|client| !client.draining && (client.is_registered() || !registered));
         for client in candidates.take(count) {
-            let one_more = |told: u64| (told < max).then_some(told + 1);
-            if told
+            let one_more = |drained: u64| (drained < max).then_some(drained + 1);
+            if drained
                 .try_update(Ordering::Relaxed, Ordering::Relaxed, one_more)
                 .is_err()
             {

@@ -282,7 +282,7 @@ fn the_stored_form_of_a_hash_of_emqx_does_not_change() {
 const GENERATED: &str = "Zq3vT8mK1xWc7RbN5yHd0LfA";
 
 #[test]
-fn a_generated_password_adds_its_digest_to_the_released_forms() {
+fn a_generated_password_adds_its_digest_to_the_older_forms() {
     let chosen = hashes::of_password(GENERATED.as_bytes(), &[7; 16], ITERATIONS);
     let generated = hashes::of_generated(GENERATED.as_bytes(), &[7; 16], ITERATIONS);
     let form = "generated$TfcqEUfmg8Nnt0KWzNO7QoWPLJsKXeAsDiXCv81PAmo=";

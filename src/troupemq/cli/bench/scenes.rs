@@ -94,15 +94,6 @@ pub struct ConnectArgs {
 }
 
 impl ConnectArgs {
-    pub(super) fn steps(&self) -> ConnectSteps {
-        let mut steps = ConnectSteps::default();
-        steps.subscribe = self.subscribe;
-        steps.resume = self.resume;
-        steps.tls_other_server = self.tls_other_server;
-        steps.no_post_quantum = self.no_post_quantum;
-        steps
-    }
-
     pub fn plan(&self) -> ConnectPlan {
         let pace = match (self.handshakes, self.rate, self.burst) {
             (_, Some(rate), _) => ConnectPace::Rate(rate.get()),
@@ -116,6 +107,12 @@ impl ConnectArgs {
             hold: self.hold,
             keep: self.keep,
             retry: self.retry,
+            steps: ConnectSteps {
+                subscribe: self.subscribe,
+                resume: self.resume,
+                tls_other_server: self.tls_other_server,
+                no_post_quantum: self.no_post_quantum,
+            },
         }
     }
 }

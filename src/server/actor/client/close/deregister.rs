@@ -71,7 +71,7 @@ impl Client {
         };
         let node = Arc::clone(self.local.node());
         let connection = self.connection;
-        if let Some((routed, place)) = node.detours.follow_routing(identity.client()) {
+        if let Some((routed, place)) = node.retain_order.follow_routing(identity.client()) {
             // The client's Will and its next connection must follow the messages that still wait.
             let (identity, has_will) = (identity.clone(), end.will);
             actix_rt::spawn(async move {

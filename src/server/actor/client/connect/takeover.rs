@@ -208,7 +208,7 @@ async fn flush(
             Flush::Unanswered
         }
     };
-    let Some((ticket, response)) = node.settling.add() else {
+    let Some((ticket, response)) = node.pending_takeovers.add() else {
         return without();
     };
     let _request = FlushRequest { node, ticket };
@@ -249,7 +249,7 @@ struct FlushRequest<'a> {
 
 impl Drop for FlushRequest<'_> {
     fn drop(&mut self) {
-        self.node.settling.remove(self.ticket);
+        self.node.pending_takeovers.remove(self.ticket);
     }
 }
 
@@ -338,7 +338,7 @@ pub fn for_peer(
 /// Like `read_out`, and also waits until the client's messages are routed.
 async fn route_out(node: &ServerContext, client: &ByteString, connection: u64) {
     read_out(node, connection).await;
-    OptionFuture::from(node.detours.routed(client)).await;
+    OptionFuture::from(node.retain_order.routed(client)).await;
 }
 
 /// Resolves when the client actor has read all input and run its effects, or has stopped.

@@ -279,7 +279,7 @@ impl Client {
         if !is_dispatched(delivery) {
             return true;
         }
-        let unflushed = &self.local.node().stuffed;
+        let unflushed = &self.local.node().unflushed_qos0;
         let free = unflushed.fetch_add(1, Ordering::Relaxed) < UNFLUSHED_QOS0_MAX;
         if free {
             self.writer.unflushed_qos0 += 1;
@@ -290,7 +290,7 @@ impl Client {
     }
 
     fn release_unflushed(&mut self) {
-        self.local.node().stuffed.fetch_sub(
+        self.local.node().unflushed_qos0.fetch_sub(
             std::mem::take(&mut self.writer.unflushed_qos0) as usize,
             Ordering::Relaxed,
         );
