@@ -11,7 +11,7 @@
 //! <data>/identity   owner, format version, required release, incarnation, database positions at a clean close
 //! <data>/identity-copy  replaces a damaged `identity`
 //! <data>/wal/       log entries and votes, flushed before they are acknowledged; queued messages (`wal`)
-//! <data>/raft/      the log of an older release, until a start has converted it (`conversion`)
+//! <data>/raft/      the log of an older release, until a start has converted it (`migrate`)
 //! <data>/state/     records, each batch atomic with its `applied`; flushed by `StateStore::flush`
 //! ```
 //!
@@ -27,7 +27,7 @@
 //!
 //! | Damage | fjall alone | This crate |
 //! |---|---|---|
-//! | Log truncated, after a crash | - | if an acknowledged batch is gone: `Damaged`, or an empty replica (`Storage::open_clustered`) |
+//! | Log truncated, after a crash | - | if an acknowledged batch is gone: `Damaged`, or an empty replica (`Storage::open_repairing`) |
 //! | State journal truncated, after a crash | silently loses batches | replays the log; `Damaged` if that is purged |
 //! | Journal truncated, after a clean close | silently loses batches | `Damaged`, by the positions in `identity` |
 //! | Last batch torn, after a crash | refuses to open | truncates with a warning, if unacknowledged |
@@ -78,6 +78,7 @@ mod file_state;
 pub mod fuzz;
 mod interface;
 mod memory;
+mod migrate;
 mod offline;
 pub mod store;
 mod wal;

@@ -53,6 +53,15 @@ impl Random {
     }
 }
 
+/// Opens the data of a node that can reach its peers.
+fn try_open_member(path: &Path) -> Result<Storage, StorageError> {
+    let repairs = crate::repair::Repairs {
+        purge_mark_of: |_| None,
+        may_refill: true,
+    };
+    Storage::open_repairing(path, Mode::File, NODE, SHARDS, 1000, repairs)
+}
+
 fn try_open(path: &Path) -> Result<Storage, StorageError> {
     Storage::open(path, Mode::File, NODE, SHARDS, 1000)
 }

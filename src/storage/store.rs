@@ -3,8 +3,6 @@
 mod data_version;
 mod file_check;
 mod history_file;
-#[path = "migrate/log_format.rs"]
-mod log_format;
 pub(crate) mod log_repair;
 mod quarantine;
 mod salvage;
@@ -22,7 +20,7 @@ use crate::directory::required_release::RequiredRelease;
 use crate::directory::{Directory, access, ballast};
 use crate::engine::{bit_flips, folder, journal_reset};
 use crate::file_log::flushed_mark::{self, FlushedMark};
-use crate::file_log::{self, FileLogs, Opening};
+use crate::file_log::{FileLogs, Opening};
 use crate::file_state::{self, FileStates};
 use crate::interface::error::{
     DAMAGE_ADVICE, FULL_ADVICE, LONE_ADVICE, LONE_LOG_ADVICE, StorageError,
@@ -33,6 +31,7 @@ use crate::interface::space::{DiskSpace, Volume, free_bytes};
 use crate::interface::state::StateStore;
 use crate::interface::stats::{Health, StorageStats};
 use crate::memory::Memory;
+use crate::migrate::{engine_log, log_format, state_keyspaces};
 use crate::telemetry::Histogram;
 use crate::wal::Wal;
 use quarantine::Quarantine;
@@ -93,10 +92,9 @@ pub struct Storage {
 
 /// The response to a log that lost flushed entries in a crash.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum OnLostTail {
+pub(crate) enum OnLostTail {
     Refuse,
-    CatchUp,
-    /// Like `CatchUp`, and any other damage is put in quarantine.
+    /// A member becomes an empty replica, and puts any other damage in quarantine.
     Refill,
 }
 
@@ -166,28 +164,10 @@ impl Storage {
         )
     }
 
-    /// Like `open`, for a node that can reach its peers. If the log lost its tail in a crash and
-    /// the cluster has other members, the node keeps its remaining data and becomes an empty
-    /// replica: it does not vote until a leader has brought it up to date.
-    pub fn open_clustered(
-        path: &Path,
-        mode: Mode,
-        node_name: &str,
-        shards: impl Into<ShardCount>,
-        now_ms: u64,
-    ) -> Result<Self, StorageError> {
-        Self::open_with(
-            path,
-            mode,
-            node_name,
-            shards.into(),
-            now_ms,
-            OnLostTail::CatchUp,
-            None,
-        )
-    }
-
     /// Like `open`, but damaged data is refused only if `repairs` allows nothing better.
+    ///
+    /// With `may_refill`, a member whose log lost its tail in a crash keeps its remaining data and
+    /// becomes an empty replica: it does not vote until a leader has brought it up to date.
     pub fn open_repairing(
         path: &Path,
         mode: Mode,
@@ -799,7 +779,7 @@ impl Files {
         access::restrict(path);
         wal.write_summary();
         states.delete_abandoned()?;
-        states.migrate()?;
+        state_keyspaces::separate_values(&states)?;
         let garbage_bytes_max = Mutex::default();
         let path = path.to_owned();
         Ok((
@@ -909,7 +889,7 @@ impl Files {
 
     fn reset_full_journals(path: &Path, directory: &Directory, was_closed: bool) {
         let free_bytes = free_bytes(path);
-        let log = (directory.raft(), file_log::PROOF);
+        let log = (directory.raft(), engine_log::PROOF);
         let state = (directory.state(), file_state::PROOF);
         // An older release's log comes twice, because its memtable may fit only after the state has
         // made space.
@@ -983,7 +963,7 @@ fn with_lone_advice(mut error: StorageError, path: &Path) -> StorageError {
 ///
 /// The node may have acknowledged the lost entries or cast a lost vote, which is the position of a
 /// node that lost its disk. Its remaining data is kept, because it may be the best copy left.
-fn accept_lost_tail(
+pub(crate) fn accept_lost_tail(
     error: StorageError,
     policy: OnLostTail,
     stored: &mut Stored,

@@ -358,17 +358,14 @@ mod tests {
     }
 
     #[test]
-    fn the_json_keys_are_the_released_ones() {
-        let released = serde_json::json!({
+    fn the_json_keys_never_change() {
+        let json = serde_json::json!({
             "node_name": "node-1", "cluster_id": "c", "shards": 16, "incarnation": 1_700_000_000_000_u64, "promised_to": null,
             "initialised": true, "voteless": true, "voting": [0, 3], "others": ["node-2"], "left": false,
             "closed_at": { "log": 7, "state": 3 }, "marked": true,
         });
-        assert_eq!(serde_json::to_value(stored()).unwrap(), released);
-        assert_eq!(
-            serde_json::from_value::<Stored>(released).unwrap(),
-            stored()
-        );
+        assert_eq!(serde_json::to_value(stored()).unwrap(), json);
+        assert_eq!(serde_json::from_value::<Stored>(json).unwrap(), stored());
     }
 
     #[test]

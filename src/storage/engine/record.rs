@@ -1,7 +1,7 @@
 //! The envelope around every stored value: a format version and a checksum.
 //!
 //! The layout is `version u8 | crc32 u32 BE | value`. The checksum covers key, version and value,
-//! so it also detects a value under the wrong key. Released versions never change. A new layout
+//! so it also detects a value under the wrong key. Existing versions never change. A new layout
 //! gets a new number, and the old one stays readable.
 
 /// The version that this release writes.

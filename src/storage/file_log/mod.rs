@@ -1,13 +1,7 @@
 //! The Raft logs of all groups, in the write-ahead log.
 
 pub(crate) mod committer;
-#[path = "../migrate/conversion.rs"]
-pub(crate) mod conversion;
-#[path = "../migrate/engine_log.rs"]
-pub(crate) mod engine_log;
 pub(crate) mod flushed_mark;
-#[path = "../migrate/log_segments.rs"]
-pub(crate) mod log_segments;
 mod wal_log;
 
 use std::ops::RangeInclusive;
@@ -20,7 +14,6 @@ use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 
 use crate::engine::folder;
-use crate::engine::journal_check::Proof;
 use crate::engine::record::VALUE_LEN_MAX;
 use crate::interface::error::{StorageError, closed};
 use crate::interface::log::{Flushed, LogStore};
@@ -29,12 +22,10 @@ use crate::interface::stats::Health;
 use crate::memory::log_index::LogIndex;
 use crate::wal::{CLEAR, Wal, Writer};
 use committer::{Change, Group, Shared, Urgency};
-use engine_log::BATCH_NUMBER_KEY;
 use flushed_mark::FlushedMark;
 
-/// The folder of an `engine_log` in the data directory.
+/// The folder of a `migrate::engine_log` in the data directory.
 pub(super) const DIRECTORY: &str = "raft";
-pub(super) const PROOF: Proof = Proof::Numbered(BATCH_NUMBER_KEY);
 /// The least garbage that is left in the write-ahead log. A new segment's header must not count as
 /// much.
 const SLACK_BYTES_MIN: u64 = 128 * 1024;
@@ -58,7 +49,7 @@ pub(super) struct Opening {
 
 impl Opening {
     /// Fails if the log in `dir`, which ends with `last_batch`, lacks flushed batches.
-    fn check_end(self, dir: &Path, last_batch: u64) -> Result<(), StorageError> {
+    pub(super) fn check_end(self, dir: &Path, last_batch: u64) -> Result<(), StorageError> {
         match self.closed_at.max(self.marked) {
             Some(flushed) if flushed > last_batch => Err(StorageError::damaged(
                 dir,
@@ -367,7 +358,7 @@ impl FileLog {
     }
 }
 
-fn missing(dir: &Path, group: u16, index: u64) -> StorageError {
+pub(super) fn missing(dir: &Path, group: u16, index: u64) -> StorageError {
     StorageError::damaged(
         dir,
         format!("group {group} index {index}"),

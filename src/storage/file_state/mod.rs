@@ -14,8 +14,6 @@ mod edit;
 mod file_check;
 mod incoming;
 mod long_key;
-#[path = "../migrate/state_keyspaces.rs"]
-mod migrate;
 mod pack;
 mod reclaim;
 mod references;
@@ -285,6 +283,17 @@ impl FileStates {
         Ok(Self {
             shared: Arc::new(shared),
         })
+    }
+
+    pub(super) fn directory(&self) -> &Path {
+        &self.shared.dir
+    }
+
+    /// Whether the group's keyspace keeps large values apart from their keys.
+    pub(super) fn separates_values(&self, group: u16) -> Result<bool, StorageError> {
+        let engine = self.shared.engine()?;
+        let generation = engine.groups.get(usize::from(group));
+        Ok(generation.is_none_or(|it| it.keyspace.is_kv_separated()))
     }
 
     pub(super) fn group(&self, id: u16) -> Option<Arc<dyn StateStore>> {

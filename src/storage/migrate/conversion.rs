@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::engine_log::{EngineLog, StoredGroup};
-use super::flushed_mark::FlushedMark;
+use crate::file_log::flushed_mark::FlushedMark;
 use crate::interface::error::{FULL_ADVICE, StorageError};
 use crate::interface::space::usable_bytes;
 use crate::wal::{Applied, Kind, Wal, Writer};

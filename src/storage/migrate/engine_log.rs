@@ -9,9 +9,10 @@ use fjall::{Database, Guard, Keyspace};
 use smallvec::SmallVec;
 
 use super::log_segments::{self, Location};
-use super::{DIRECTORY, Opening, PROOF, missing};
+use crate::engine::journal_check::Proof;
 use crate::engine::record::{unseal, unseal_reference};
 use crate::engine::{self, Sizes};
+use crate::file_log::{DIRECTORY, Opening, missing};
 use crate::interface::error::StorageError;
 use crate::wal::{Applied, Wal};
 
@@ -45,6 +46,7 @@ pub(crate) fn purged_key(group: u16) -> Key {
 
 /// Holds the number of the last batch. Every batch increments it.
 pub(crate) const BATCH_NUMBER_KEY: &[u8] = &[0xFF, 0xFF, b'n'];
+pub(crate) const PROOF: Proof = Proof::Numbered(BATCH_NUMBER_KEY);
 
 pub(crate) struct EngineLog {
     dir: PathBuf,

@@ -3,18 +3,18 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use super::{OnLostTail, accept_lost_tail, log_repair};
+use super::conversion::Conversion;
+use super::engine_log::EngineLog;
 use crate::directory::identity::{IdentityFile, Stored};
 use crate::file_log::Opening;
-use crate::file_log::conversion::Conversion;
-use crate::file_log::engine_log::EngineLog;
 use crate::interface::error::StorageError;
 use crate::interface::repair::PurgeMarkOf;
+use crate::store::{OnLostTail, accept_lost_tail, log_repair};
 use crate::wal::{Wal, Writer};
 
 /// Creates the write-ahead log, unless the directory has had one. Returns what the directory then
 /// says about its logs.
-pub(super) fn ensure_wal(
+pub(crate) fn ensure_wal(
     data: &Path,
     stored: &mut Stored,
     opening: Opening,

@@ -1,11 +1,10 @@
-//! Moves shards from keyspaces without key-value separation, as commit 5cd2421 created them, to
-//! keyspaces with it.
+//! Moves shards from keyspaces without key-value separation to keyspaces with it.
 //!
 //! The engine fixes this option when it creates a keyspace. So the records are copied to a new
 //! generation like a snapshot, and an interruption leaves the old one intact. Older releases can
 //! read the result.
 
-use super::FileStates;
+use crate::file_state::FileStates;
 use crate::interface::error::StorageError;
 use crate::interface::space::fits;
 use crate::interface::state::StateStore;
@@ -17,27 +16,19 @@ const SHARD_BYTES_MAX: u64 = 128 * 1024 * 1024;
 const SPARE_BYTES: u64 = 32 * 1024 * 1024;
 const BATCH_BYTES: usize = 1024 * 1024;
 
-impl FileStates {
-    /// Migrates the shards that are small enough. Nothing else may use the states yet.
-    pub(crate) fn migrate(&self) -> Result<(), StorageError> {
-        for (group, usage) in (0..).zip(self.usage()).skip(1) {
-            let is_separated = self
-                .shared
-                .engine()?
-                .groups
-                .get(usize::from(group))
-                .is_none_or(|old| old.keyspace.is_kv_separated());
-            let bytes = usage.table_bytes + usage.memtable_bytes;
-            if !is_separated
-                && bytes <= SHARD_BYTES_MAX
-                && fits(&self.shared.dir, 3 * bytes + SPARE_BYTES)
-                && let Some(state) = self.group(group)
-            {
-                copy_to_new_generation(state.as_ref())?;
-            }
+/// Migrates the shards that are small enough. Nothing else may use the states yet.
+pub(crate) fn separate_values(states: &FileStates) -> Result<(), StorageError> {
+    for (group, usage) in (0..).zip(states.usage()).skip(1) {
+        let bytes = usage.table_bytes + usage.memtable_bytes;
+        if !states.separates_values(group)?
+            && bytes <= SHARD_BYTES_MAX
+            && fits(states.directory(), 3 * bytes + SPARE_BYTES)
+            && let Some(state) = states.group(group)
+        {
+            copy_to_new_generation(state.as_ref())?;
         }
-        Ok(())
     }
+    Ok(())
 }
 
 fn copy_to_new_generation(state: &dyn StateStore) -> Result<(), StorageError> {

@@ -6,9 +6,9 @@ use super::rebuild::start;
 use super::references::message;
 use super::*;
 use crate::engine::record::{seal, seal_reference};
-use crate::file_log::engine_log::{BATCH_NUMBER_KEY, KEYSPACE, entry_key, purged_key, vote_key};
 use crate::file_log::flushed_mark::FlushedMark;
 use crate::identity::{IdentityFile, Stored};
+use crate::migrate::engine_log::{BATCH_NUMBER_KEY, KEYSPACE, entry_key, purged_key, vote_key};
 use crate::space::FREE_BYTES;
 
 const ENTRIES: u64 = 14;
@@ -256,7 +256,7 @@ fn a_torn_batch_costs_the_vote_only_if_it_was_acknowledged() {
         } else {
             FlushedMark::create(dir.path(), ENTRIES - 1).unwrap();
         }
-        let storage = Storage::open_clustered(dir.path(), Mode::File, NODE, SHARDS, 1000).unwrap();
+        let storage = try_open_member(dir.path()).unwrap();
         assert_eq!(
             (storage.votes_in(1), storage.refills()),
             (!was_acknowledged, was_acknowledged.into())

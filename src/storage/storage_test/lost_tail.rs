@@ -5,10 +5,6 @@ use super::references::{key, message, store};
 use super::*;
 use crate::lost_tail::{self, LostTail};
 
-fn open_member(path: &Path) -> Result<Storage, StorageError> {
-    Storage::open_clustered(path, Mode::File, NODE, SHARDS, 1000)
-}
-
 /// Copies a running voter with these peers and 60 entries to `to`.
 fn crashed(to: &Path, peers: &[&str]) {
     let dir = tempfile::tempdir().unwrap();
@@ -46,7 +42,7 @@ fn a_member_keeps_its_data_and_loses_its_vote_across_restarts() {
         "clustering is disabled"
     );
     for _ in 0..2 {
-        let storage = open_member(dir.path()).unwrap();
+        let storage = try_open_member(dir.path()).unwrap();
         assert!(storage.is_empty_replica() && (0..=SHARDS).all(|group| !storage.votes_in(group)));
         assert_eq!(all(&storage.log(1).unwrap()), entries(0..50));
         assert_eq!(records(&storage.state(1).unwrap()), [pair("key", "value")]);
@@ -59,7 +55,7 @@ fn a_node_without_peers_refuses_and_names_the_command() {
     crashed(dir.path(), &[]);
     cut_batches(dir.path(), 1);
     for _ in 0..2 {
-        let error = open_member(dir.path()).err().unwrap().to_string();
+        let error = try_open_member(dir.path()).err().unwrap().to_string();
         assert!(
             error.contains("`troupemq storage recover`")
                 && !error.contains("--lose-all")

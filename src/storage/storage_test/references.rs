@@ -420,8 +420,7 @@ fn a_member_whose_log_lost_its_tail_undoes_the_writes_that_refer_to_it() {
         .set_len(storage.wal().position(1, 4).unwrap().offset)
         .unwrap();
     for _ in 0..2 {
-        let storage =
-            Storage::open_clustered(crashed.path(), Mode::File, NODE, SHARDS, 1000).unwrap();
+        let storage = try_open_member(crashed.path()).unwrap();
         let state = storage.state(1).unwrap();
         assert!(storage.is_empty_replica());
         assert_eq!(

@@ -10,9 +10,10 @@ use std::os::unix::fs::{DirBuilderExt, FileExt, symlink};
 use std::path::{Path, PathBuf};
 
 use crate::engine::{disk, journal_reset};
-use crate::file_log::{self, log_segments};
+use crate::file_log;
 use crate::interface::error::StorageError;
 use crate::interface::space::fits;
+use crate::migrate::log_segments;
 use crate::wal;
 
 /// Space for the files of the scratch copy other than the journals.
