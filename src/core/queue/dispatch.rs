@@ -12,7 +12,14 @@
 //! leaves the queue in one piece, and completes the messages of few publishers instead of a few
 //! messages of each.
 //!
-//! `keyed` has the other way to choose, which keeps related entries with one member.
+//! The module is pure. `actor::shared` in the server crate drives it, and defines the terms.
+//!
+//! | File | Contents |
+//! | --- | --- |
+//! | `members.rs` | The members that can take an entry, in the order of their turns |
+//! | `recall.rs` | Takes entries back from a member that cannot send them |
+//! | `recovery.rs` | Entries that members got from an earlier dispatcher |
+//! | `keyed.rs`, `key_order.rs` | The other way to choose, which keeps related entries with one member |
 
 pub mod delivery_count;
 mod key_order;

@@ -59,7 +59,7 @@ impl SharedSubscription {
         self.unsubscribed.extend(before);
         self.unsubscribed
             .retain(|key, member| !self.members.contains_key(key) && keeps_entries(key, member));
-        self.probes
+        self.send_checks
             .retain(|key, _| self.members.contains_key(key) || self.unsubscribed.contains_key(key));
         self.release_acknowledgements();
         self.windows.retain(|key, _| self.members.contains_key(key));

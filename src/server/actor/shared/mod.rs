@@ -2,20 +2,52 @@
 //! member. It runs on the leader of the group's shard, and reads the members from the routing table
 //! and the entries from the local replica.
 //!
+//! The actor, [`SharedSubscription`], does the reading and sending. A pure [`Dispatcher`] inside it
+//! chooses the members. Both keep their state in memory only, so a new leader starts from the queue
+//! and from what the members' nodes report.
+//!
+//! # The path of an entry
+//!
+//! An *entry* is a message in the group's queue, and `seq` is its position there.
+//!
+//! 1. The actor reads the entry and *offers* it to the `Dispatcher`, where it *waits*.
+//! 2. It *reserves* the entry at the shard, which then neither discards nor expires it.
+//! 3. The `Dispatcher` chooses a member with free space in its *window*. The entry is now *in
+//!    flight*, and that member is its *holder*.
+//! 4. At QoS 0 and 1, the actor sends the entry to the member's connection. The entry stays in the
+//!    group's queue until the member has *finished* it. It waits again if the member refuses it or
+//!    leaves.
+//! 5. At QoS 2, the message must stay with one member. So the actor *assigns* the entry, which moves
+//!    it through an outbox into the queue of the member's session. If the member leaves before the
+//!    entry is sent, it *returns* to the end of the group's queue.
+//!
+//! A group with a hash strategy is *keyed*. The *key* of an entry is a hash of its publisher or
+//! topic, and the entries of one key go to one member, in order. A `MemberKey` is unrelated to that:
+//! it identifies the connection of a member.
+//!
+//! # Reading order
+//!
 //! | File | Contents |
 //! | --- | --- |
-//! | `mod.rs` | The actor. `advance` is one turn. |
+//! | `mod.rs` | The actor. `advance` is one turn, which runs steps 1 to 5. |
 //! | `members.rs` | The members and their windows |
-//! | `read_ahead.rs`, `offered.rs` | Reads entries, and keeps them until they are finished |
-//! | `prefetch.rs` | Reserves entries at the shard before they are delivered |
-//! | `readers.rs`, `hand_over.rs` | Chooses a member that may read an entry, and sends the entry |
-//! | `assign.rs` | Moves a QoS 2 message into its member's own queue, exactly once |
-//! | `arrivals.rs`, `reports.rs` | On the member's node: takes entries, and reports their results |
-//! | `finish.rs` | Removes finished entries from the queue |
-//! | `blocked.rs`, `held.rs`, `returning.rs` | Members that cannot send, hang or crash |
-//! | `recovery.rs`, `in_flight.rs`, `queries.rs` | Reports to a new leader which entries the members have |
-//! | `keyed/` | Keeps each publisher or topic with one member |
-//! | `declared.rs`, `removal.rs` | Keeps the queue of a declared group, and removes an unused one |
+//! | `read_ahead.rs`, `offered.rs` | Step 1: reads entries, and keeps them until they are finished |
+//! | `prefetch.rs` | Step 2 |
+//! | `readers.rs` | Step 3, among the members that may read the message |
+//! | `hand_over.rs`, `arrivals.rs` | Step 4: sends entries, and takes them on the member's node |
+//! | `reports.rs`, `finish.rs` | Step 4: reports the results, and removes finished entries |
+//! | `assign.rs` | Step 5 |
+//!
+//! The other files handle special cases:
+//!
+//! | File | Case |
+//! | --- | --- |
+//! | `held.rs` | A member keeps its entries for long. |
+//! | `blocked.rs` | A member cannot send, because its other subscriptions fill its connection's window. |
+//! | `returning.rs` | A message crashes each member that gets it. |
+//! | `recovery.rs`, `in_flight.rs`, `queries.rs` | A new leader must learn which entries the members have. |
+//! | `keyed/` | The group is keyed. |
+//! | `declared.rs`, `removal.rs` | The group has no members, and its queue is kept or removed. |
 
 pub(crate) mod arrivals;
 mod assign;
@@ -60,10 +92,10 @@ use crate::routing::{ConnectedMembers, Member};
 
 pub use arrivals::take_stored;
 use assign::Moving;
-use blocked::Probe;
+use blocked::SendCheck;
 use keyed::Keyed;
 use offered::Offered;
-use read_ahead::{AHEAD_BYTES_MAX, AHEAD_MAX};
+use read_ahead::AheadLimit;
 use recovery::Recovery;
 use removal::Removing;
 pub(crate) use removal::review_backlog;
@@ -138,8 +170,7 @@ pub struct SharedSubscription {
     dispatcher: Dispatcher,
     /// Set if the group keeps each publisher or topic with one member.
     keyed: Option<Box<Keyed>>,
-    /// The number and the size of the waiting entries at which no more are read.
-    ahead_max: (usize, usize),
+    ahead_max: AheadLimit,
     /// Entries that were offered and are not finished.
     entries: Offered,
     /// Entries that members finished before this dispatcher read them. They may still be queued.
@@ -152,14 +183,16 @@ pub struct SharedSubscription {
     members_source: Option<(Arc<ConnectedMembers>, Vec<NodeId>)>,
     /// Former members that are still connected and have entries.
     unsubscribed: BTreeMap<MemberKey, Member>,
-    probes: BTreeMap<MemberKey, Probe>,
+    /// What is known about whether each member at QoS 2 can send.
+    send_checks: BTreeMap<MemberKey, SendCheck>,
     /// Each member's window for QoS 1 and 2.
     windows: AHashMap<MemberKey, u32>,
     /// The most entries that any member gets.
     window_max: u32,
     prefetch: PrefetchWindow,
-    /// Counts batches of finished entries. `stall_from` is its value when the stall timer started.
+    /// Counts batches of finished entries.
     finished: u64,
+    /// The value of `finished` when the timer started that frees unused reservations.
     stall_from: Option<u64>,
     /// An expiry check of the reserved entries is scheduled.
     expiry_scheduled: bool,
@@ -186,6 +219,7 @@ pub struct SharedSubscription {
     was_undeclared: bool,
     /// The last member may have left without a wait for the backlog.
     owes_wait: bool,
+    /// The progress of the queue's removal.
     removing: Option<Removing>,
     has_logged_removal: bool,
 }
@@ -221,7 +255,7 @@ impl SharedSubscription {
                 Dispatcher::new()
             },
             keyed,
-            ahead_max: (AHEAD_MAX, AHEAD_BYTES_MAX),
+            ahead_max: AheadLimit::DEFAULT,
             entries: Offered::default(),
             finished_unread: BTreeSet::new(),
             recovery: Recovery::new(is_new_leader),
@@ -229,7 +263,7 @@ impl SharedSubscription {
             members: AHashMap::new(),
             members_source: None,
             unsubscribed: BTreeMap::new(),
-            probes: BTreeMap::new(),
+            send_checks: BTreeMap::new(),
             windows: AHashMap::new(),
             window_max: MEMBER_WINDOW,
             prefetch: PrefetchWindow::default(),
@@ -256,6 +290,7 @@ impl SharedSubscription {
         Mailbox::new(inbox)
     }
 
+    /// One turn. It runs after each message to the actor, and after each timer.
     fn advance(&mut self, ctx: &mut Context<Self>) {
         if !self.cluster.leads(self.shard) {
             return;
@@ -317,12 +352,14 @@ impl SharedSubscription {
         Mailbox::new(Arc::clone(&self.inbox)).post(GroupItem::Look);
     }
 
+    /// Removes an entry from the dispatcher's memory, but not from the queue.
     fn forget(&mut self, seq: u64) {
         self.dispatcher.done(seq);
         self.entries.remove(seq);
         self.unconfirmed.remove(&seq);
     }
 
+    /// Schedules a turn in which members that have refused an entry get another chance.
     fn retry_after(&mut self, pause: Duration, ctx: &mut Context<Self>) {
         if !std::mem::replace(&mut self.retrying, true) {
             ctx.run_later(pause, |actor, ctx| {
@@ -353,7 +390,7 @@ impl SharedSubscription {
         self.members.clear();
         self.members_source = None;
         self.unsubscribed.clear();
-        self.probes.clear();
+        self.send_checks.clear();
         self.unconfirmed.clear();
         self.moving.clear();
     }

@@ -18,12 +18,26 @@ pub(super) const AHEAD_MAX: usize = 512;
 /// Approximate byte limit for those entries. A larger entry is read alone.
 pub(super) const AHEAD_BYTES_MAX: usize = 1024 * 1024;
 
+/// No further entries are read while this many wait, or while they have this size.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct AheadLimit {
+    pub(super) entries: usize,
+    pub(super) bytes: usize,
+}
+
+impl AheadLimit {
+    pub(super) const DEFAULT: Self = Self {
+        entries: AHEAD_MAX,
+        bytes: AHEAD_BYTES_MAX,
+    };
+}
+
 impl SharedSubscription {
     /// Entries in flight count only against the memory budget, and only until they are unloaded, so
     /// that a member that keeps its entries does not stop the others.
     pub(super) fn may_read_ahead(&self) -> bool {
-        self.dispatcher.waiting() < self.ahead_max.0
-            && self.dispatcher.waiting_bytes() < self.ahead_max.1
+        self.dispatcher.waiting() < self.ahead_max.entries
+            && self.dispatcher.waiting_bytes() < self.ahead_max.bytes
             && self.dispatcher.skipped().len() < SKIPPED_MAX
             && self.entries.bytes() < self.offered_bytes_max()
     }
@@ -39,7 +53,7 @@ impl SharedSubscription {
             return;
         }
         let after = self.dispatcher.offered();
-        let want = self.ahead_max.0 - self.dispatcher.waiting();
+        let want = self.ahead_max.entries - self.dispatcher.waiting();
 
         let read = self.cluster.read(self.shard, |state| {
             (

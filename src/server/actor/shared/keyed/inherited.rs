@@ -1,9 +1,17 @@
-//! Keeps keys in order behind QoS 2 entries that this dispatcher has no record of, as after a
-//! change of leader.
+//! Keeps keys in order behind QoS 2 entries that an earlier dispatcher has assigned.
 //!
-//! It reads their keys from the member's own queue. Those keys stay with that member until it has
-//! received the entries, and it gets no further batch before then. A member that hangs therefore
-//! delays only those keys and its own.
+//! An assigned entry waits in its member's own queue until the client has received it. After a
+//! change of leader, the new dispatcher has no record of such an *inherited* entry. If its key now
+//! hashes to another member, the next message with that key would overtake it.
+//!
+//! So when the dispatcher starts, and whenever its members change, it does this:
+//!
+//! 1. It finds the members with unreceived entries that it did not assign itself.
+//! 2. It reads the keys of those entries from each member's queue, and dispatches nothing meanwhile.
+//! 3. It keeps those keys with that member, and assigns it no further entries, until the member has
+//!    received them or has left.
+//!
+//! A member that hangs therefore delays only those keys and its own.
 //!
 //! The key of a damaged entry is unknown until its repair, and the group does not wait for that.
 //! Later messages with the key still hash to the same member and wait there, unless a new member
@@ -26,22 +34,24 @@ use crate::replica::{QueueRead, ReadError, ShardId, State};
 use crate::routing::Member;
 use crate::routing::affinity::Affinity;
 
+/// The members that have inherited entries, and the keys of those entries.
 #[derive(Debug, Default)]
 pub(super) struct Inherited {
-    /// The current members have been checked for such entries.
-    pub(super) is_checked: bool,
-    /// The keys of each member that has some, or `None` while they are being read.
-    keys: BTreeMap<MemberKey, Option<BTreeSet<u64>>>,
+    /// Step 1 is done for the current members.
+    pub(super) has_checked_members: bool,
+    /// The keys are `None` while they are being read.
+    keys_by_member: BTreeMap<MemberKey, Option<BTreeSet<u64>>>,
 }
 
 impl Inherited {
+    /// Whether the member has inherited entries.
     pub(super) fn contains(&self, member: MemberKey) -> bool {
-        self.keys.contains_key(&member)
+        self.keys_by_member.contains_key(&member)
     }
 
     /// The members that have yet to receive an entry with this key.
     pub(super) fn holders(&self, key: u64) -> impl Iterator<Item = MemberKey> {
-        self.keys
+        self.keys_by_member
             .iter()
             .filter(move |(_, keys)| keys.as_ref().is_some_and(|keys| keys.contains(&key)))
             .map(|(member, _)| *member)
@@ -49,57 +59,61 @@ impl Inherited {
 }
 
 impl SharedSubscription {
-    /// Frees the keys of the members that have received their entries or have left.
-    pub(super) fn release_inherited(&mut self) {
+    /// Runs step 1 if it is due, and starts step 2. Returns false while keys are being read, and
+    /// nothing must be dispatched.
+    ///
+    /// It must follow `offer_returned`, which waits for the entries that are on their way to a
+    /// member. Step 1 would not find those.
+    pub(super) fn knows_inherited_keys(&mut self, ctx: &mut Context<Self>) -> bool {
+        let Some(mut keyed) = self.keyed.take() else {
+            return false;
+        };
+        let inherited = &mut keyed.inherited;
+        if !std::mem::replace(&mut inherited.has_checked_members, true) {
+            for (id, member) in &self.members {
+                let is_assigned_here = || {
+                    let mut moving = self.moving.values();
+                    moving.any(|it| it.client == member.route.client)
+                };
+                if self.has_unreceived(member) && !is_assigned_here() && !inherited.contains(*id) {
+                    inherited.keys_by_member.insert(*id, None);
+                    self.start_reading_keys(*id, member, keyed.affinity, ctx);
+                }
+            }
+        }
+        let are_known = inherited.keys_by_member.values().all(Option::is_some);
+        self.keyed = Some(keyed);
+        are_known
+    }
+
+    /// Ends step 3 for the members that have received their entries or have left.
+    pub(super) fn forget_inherited(&mut self) {
         let Some(mut keyed) = self.keyed.take() else {
             return;
         };
-        let before = keyed.inherited.keys.len();
-        keyed.inherited.keys.retain(|key, _| {
+        let by_member = &mut keyed.inherited.keys_by_member;
+        let before = by_member.len();
+        by_member.retain(|id, _| {
             self.members
-                .get(key)
+                .get(id)
                 .is_some_and(|member| self.has_unreceived(member))
         });
-        if keyed.inherited.keys.len() < before {
-            // The entries may be on their way back.
+        if by_member.len() < before {
+            // The entries of a member that has left may be on their way back to the group's queue.
             keyed.returns.are_complete = false;
         }
         self.keyed = Some(keyed);
     }
 
-    /// Returns false while keys are being read, and nothing must be dispatched. It must follow
-    /// `offer_returned`, which waits for the entries that are on their way to a member.
-    pub(super) fn find_inherited(&mut self, ctx: &mut Context<Self>) -> bool {
-        let Some(mut keyed) = self.keyed.take() else {
-            return false;
-        };
-        if !std::mem::replace(&mut keyed.inherited.is_checked, true) {
-            for (key, member) in &self.members {
-                if self.has_unreceived(member)
-                    && self
-                        .moving
-                        .values()
-                        .all(|moving| moving.client != member.route.client)
-                {
-                    keyed.inherited.keys.entry(*key).or_insert_with(|| {
-                        self.read_inherited(*key, member, keyed.affinity, ctx);
-                        None
-                    });
-                }
-            }
-        }
-        let are_known = keyed.inherited.keys.values().all(Option::is_some);
-        self.keyed = Some(keyed);
-        are_known
-    }
-
+    /// Whether the member's own queue has entries of this group that the client has not received.
     fn has_unreceived(&self, member: &Member) -> bool {
         self.is_receiving(&member.route.client, ShardId(member.route.shard))
     }
 
-    fn read_inherited(
+    /// Runs step 2 for one member. The read is repeated if it fails or skips a damaged entry.
+    fn start_reading_keys(
         &self,
-        key: MemberKey,
+        id: MemberKey,
         member: &Member,
         affinity: Affinity,
         ctx: &mut Context<Self>,
@@ -107,7 +121,7 @@ impl SharedSubscription {
         // Entries are assigned only while the member's queue is shorter than its window.
         let count = self
             .windows
-            .get(&key)
+            .get(&id)
             .map_or(0, |window| *window as usize)
             .max(AHEAD_MAX);
         let reading = read_keys(
@@ -122,9 +136,9 @@ impl SharedSubscription {
             let Some(known) = actor
                 .keyed
                 .as_mut()
-                .and_then(|keyed| keyed.inherited.keys.get_mut(&key))
+                .and_then(|keyed| keyed.inherited.keys_by_member.get_mut(&id))
             else {
-                return;
+                return; // the member has received its entries meanwhile, or has left
             };
             let is_complete = keys.as_ref().is_some_and(|keys| !keys.has_damage);
             if let Some(keys) = keys {
@@ -133,8 +147,8 @@ impl SharedSubscription {
             }
             if !is_complete {
                 ctx.run_later(fetch::RETRY, move |actor, ctx| {
-                    if let Some(member) = actor.members.get(&key) {
-                        actor.read_inherited(key, member, affinity, ctx);
+                    if let Some(member) = actor.members.get(&id) {
+                        actor.start_reading_keys(id, member, affinity, ctx);
                     }
                 });
             }

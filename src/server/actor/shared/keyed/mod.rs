@@ -1,11 +1,19 @@
-//! The dispatcher's turn for a group that keeps each publisher or topic with one member. To find
-//! entries for an idle member, the dispatcher reads past the backlogs of the others.
+//! The dispatcher's turn for a group that keeps each publisher or topic with one member.
+//!
+//! The key of an entry chooses its member (`routing::affinity`). An entry therefore waits for that
+//! member, even if others are idle. To find entries for an idle member, the dispatcher reads past
+//! the backlogs of the others.
+//!
+//! When members join or leave, some keys move. A key moves only once its old member has no entry of
+//! it left. The `Dispatcher` ensures that for entries in flight. A QoS 2 entry has left the group's
+//! queue by then, so two files here keep its key in place.
 //!
 //! | File | Contents |
 //! | --- | --- |
 //! | `mod.rs` | The turn |
 //! | `reload.rs` | Keeps only the keys of a long backlog, and reads its messages again |
-//! | `returns.rs`, `inherited.rs` | The order of a key at QoS 2 |
+//! | `returns.rs` | The order behind QoS 2 entries that this dispatcher has assigned |
+//! | `inherited.rs` | The order behind QoS 2 entries that an earlier dispatcher has assigned |
 //! | `stalled.rs` | Keeps entries that cannot be sent from filling the group's queue |
 
 mod inherited;
@@ -28,7 +36,7 @@ use crate::replica::large_payload::INLINE_BYTES_MAX;
 use crate::replica::{ConnectionRef, NodeId, State};
 use crate::routing::affinity::{self, Affinity};
 
-use super::read_ahead::{AHEAD_BYTES_MAX, AHEAD_MAX};
+use super::read_ahead::{AHEAD_BYTES_MAX, AHEAD_MAX, AheadLimit};
 use super::{BUSY_RETRY, MEMBER_WINDOW, RETRY, SharedSubscription};
 use inherited::Inherited;
 use returns::Returns;
@@ -73,8 +81,8 @@ impl Keyed {
 impl SharedSubscription {
     pub(super) fn advance_keyed(&mut self, ctx: &mut Context<Self>) {
         self.forget_received();
-        self.release_inherited();
-        if !self.offer_returned() || !self.find_inherited(ctx) {
+        self.forget_inherited();
+        if !self.offer_returned() || !self.knows_inherited_keys(ctx) {
             return self.retry_after(BUSY_RETRY, ctx);
         }
         self.resend_lost(ctx);
@@ -89,7 +97,7 @@ impl SharedSubscription {
         self.trim_if_grown();
         self.unload_if_large();
         // Members that turned out to be idle allow a further read.
-        let may_read_more = self.ahead_max.0 < self.keyed_ahead_max().0;
+        let may_read_more = self.ahead_max.entries < self.keyed_ahead_max().entries;
         if self.reload_wanted(ctx) || has_advanced || may_read_more {
             self.schedule_turn();
         }
@@ -109,13 +117,13 @@ impl SharedSubscription {
         keyed.members = self
             .members
             .iter()
-            .map(|(key, member)| (*key, affinity::hash(&member.route.client)))
+            .map(|(id, member)| (*id, affinity::hash(&member.route.client)))
             .collect();
         keyed.members.sort_unstable();
         let nodes = keyed
             .members
             .iter()
-            .map(|(key, _)| ConnectionRef::from_key(*key).node);
+            .map(|(id, _)| ConnectionRef::from_key(*id).node);
         let epoch = |node| self.cluster.link_epoch(node);
         keyed.links = nodes
             .map(|node| {
@@ -130,7 +138,7 @@ impl SharedSubscription {
             })
             .collect();
         keyed.returns.are_complete = false;
-        keyed.inherited.is_checked = false;
+        keyed.inherited.has_checked_members = false;
     }
 
     /// Adds an entry that was read ahead, unless `offer_returned` is responsible for it.
@@ -160,13 +168,14 @@ impl SharedSubscription {
             return Vec::new();
         };
         let mut dispatcher = std::mem::take(&mut self.dispatcher);
+        // A key stays with a member that still has entries of it. Otherwise its hash decides.
         let choose = |seq: u64, key: u64| {
             // An entry that is unloaded now is checked again before it is sent.
             let message = readers.as_ref().and_then(|_| self.entries.message(seq));
-            let mut may_read = |key: &MemberKey| match (readers.as_mut(), &message) {
+            let mut may_read = |id: &MemberKey| match (readers.as_mut(), &message) {
                 (Some(readers), Some(message)) => self
                     .members
-                    .get(key)
+                    .get(id)
                     .is_some_and(|member| readers.may_read(member, message)),
                 _ => true,
             };
@@ -190,8 +199,9 @@ impl SharedSubscription {
         };
         let mut wanted = Vec::new();
         let mut free_slots = AHashMap::<MemberKey, u32>::new();
-        let path = |seq: u64, key: MemberKey| {
-            let member = self.members.get(&key)?;
+        // How an entry reaches its member, or `None` if it must wait.
+        let path = |seq: u64, id: MemberKey| {
+            let member = self.members.get(&id)?;
             let message = self.entries.message(seq);
             let qos = message
                 .as_ref()
@@ -201,10 +211,9 @@ impl SharedSubscription {
                 return Some(Path::Direct);
             };
             if qos == QoS::ExactlyOnce {
-                let takes_batch =
-                    || !keyed.inherited.contains(key) && self.takes_batch(key, member);
+                let takes_batch = || !keyed.inherited.contains(id) && self.takes_batch(id, member);
                 let free = free_slots
-                    .entry(key)
+                    .entry(id)
                     .or_insert_with(|| if takes_batch() { MEMBER_WINDOW } else { 0 });
                 *free = free.checked_sub(1)?;
             }
@@ -215,7 +224,7 @@ impl SharedSubscription {
             if qos == QoS::ExactlyOnce {
                 return Some(Path::Session);
             }
-            let is_large = message.payload.len() > INLINE_BYTES_MAX && !self.node.is_local(key);
+            let is_large = message.payload.len() > INLINE_BYTES_MAX && !self.node.is_local(id);
             Some(if is_large {
                 Path::Replica
             } else {
@@ -244,9 +253,9 @@ impl SharedSubscription {
 
     /// Allows one further read while a member is idle. The backlogs of members that hang have their
     /// own limits.
-    fn keyed_ahead_max(&self) -> (usize, usize) {
+    fn keyed_ahead_max(&self) -> AheadLimit {
         if !self.dispatcher.has_idle_member() {
-            return (AHEAD_MAX, AHEAD_BYTES_MAX);
+            return AheadLimit::DEFAULT;
         }
         let exempt = self
             .keyed
@@ -254,7 +263,8 @@ impl SharedSubscription {
             .map_or(0, |keyed| keyed.stalls.exempt_entries);
         let entries = (self.dispatcher.waiting() + AHEAD_MAX)
             .min(self.offered_bytes_max() / ENTRY_BYTES + exempt);
-        (entries, self.dispatcher.waiting_bytes() + AHEAD_BYTES_MAX)
+        let bytes = self.dispatcher.waiting_bytes() + AHEAD_BYTES_MAX;
+        AheadLimit { entries, bytes }
     }
 
     /// Resends the entries that a link may have lost when it broke, before any later ones.
@@ -270,7 +280,7 @@ impl SharedSubscription {
             let is_lost = |seq: &u64| {
                 self.dispatcher
                     .holder(*seq)
-                    .is_some_and(|key| ConnectionRef::from_key(key).node == node)
+                    .is_some_and(|id| ConnectionRef::from_key(id).node == node)
             };
             let lost: Vec<u64> = self.unconfirmed.keys().copied().filter(is_lost).collect();
             if !lost.into_iter().all(|seq| self.resend(seq)) {
