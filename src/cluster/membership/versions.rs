@@ -1,10 +1,10 @@
 //! Rolling upgrades: decides when a new kind of message or command may be used.
 //!
-//! * Two nodes use the newest protocol version that both support (`transport::handshake`). A
-//!   message is sent only if that version has it (`since` of `Control` and `PeerMessage`).
+//! * Two nodes use the newest protocol version that both support (`transport::handshake`). The
+//!   sender of a message that is newer than `VERSION_MIN` must check `Transport::version` first.
 //! * Every member must be able to read every command in the log, including members that are away.
 //!   So `meta` stores the *cluster version*, which all members support and which never decreases.
-//!   Newer commands are not proposed (`since` of `Command` and `MetaCommand`), and the handshake
+//!   Newer commands are not proposed (`Command::since`), and the handshake
 //!   refuses nodes that do not support it.
 //! * The leader of `meta` raises the cluster version once all members have been connected with a
 //!   higher version for a while. Until then a node can still be rolled back. Every node runs that

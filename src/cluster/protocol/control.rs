@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use serde::{Deserialize, Serialize};
 
 use crate::replica::meta::MetaCommand;
-use crate::replica::{Incarnation, NodeId, ShardId, since};
+use crate::replica::{Incarnation, NodeId, ShardId};
 use crate::storage::identity::DataVersion;
 
 use super::history::History;
@@ -32,7 +32,7 @@ pub enum Control {
     PromiseRequest { bootstrap_node: String },
     /// Names the node that holds the sender's bootstrap vote.
     PromiseReply { promised_to: String },
-    /// Needs protocol `since::EXTENDED_CONTROL`, like the variants up to `Founded`. The sender's
+    /// The sender's
     /// `NodeInfo`, as JSON so that fields can be added without a new variant.
     About(String),
     /// Like `Join`, from a node with empty replicas of `groups`. It does not vote in them until it
@@ -119,43 +119,6 @@ pub enum Control {
     Histories(Vec<History>),
 }
 
-impl Control {
-    /// The protocol version that introduced this message.
-    pub fn since(&self) -> u16 {
-        match self {
-            Self::Meta(_)
-            | Self::Join { .. }
-            | Self::Remove { .. }
-            | Self::Cluster { .. }
-            | Self::PromiseRequest { .. }
-            | Self::PromiseReply { .. } => since::BASELINE,
-            Self::About(_)
-            | Self::JoinEmpty { .. }
-            | Self::Counted { .. }
-            | Self::Forget { .. }
-            | Self::Forgotten { .. }
-            | Self::Transfer { .. }
-            | Self::KeepLeading { .. }
-            | Self::Draining { .. }
-            | Self::Rebalance
-            | Self::Gone { .. }
-            | Self::Terms { .. }
-            | Self::Founded { .. } => since::EXTENDED_CONTROL,
-            Self::LeaderIds { .. } | Self::Addresses(_) | Self::BootstrapApproved => {
-                since::LEADER_IDS
-            }
-            Self::NoMajority { .. } => since::ZONES,
-            Self::AskShardTimes { .. } | Self::ShardTimes { .. } => since::SHARD_TIMES,
-            Self::Congested { .. } => since::MAJORITY_LEASES,
-            Self::Damaged { .. }
-            | Self::DataVersion(_)
-            | Self::AskKnownData { .. }
-            | Self::KnownData { .. } => since::REFILLS,
-            Self::Histories(_) => since::DATA_HISTORY,
-        }
-    }
-}
-
 /// A node, and an address at which it has passed the handshake.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerAddress {
@@ -211,17 +174,4 @@ pub enum Progress {
     },
     LeaseRequest(Box<LeaseRequest>),
     LeaseReply(Box<LeaseReply>),
-}
-
-impl Progress {
-    /// The protocol version that introduced this message.
-    pub fn since(&self) -> u16 {
-        match self {
-            Self::Applied { .. } | Self::Ask | Self::Positions { .. } => since::BASELINE,
-            Self::Renew { .. } | Self::Renewed { .. } | Self::Hold | Self::Held { .. } => {
-                since::EXTENDED_CONTROL
-            }
-            Self::LeaseRequest(_) | Self::LeaseReply(_) => since::MAJORITY_LEASES,
-        }
-    }
 }

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::mqtt::{GroupId, Message, QoS, SubscriptionIds};
 use crate::replica::large_payload::{INLINE_BYTES_MAX, with_payload};
-use crate::replica::{Batch, ConnectionRef, Incarnation, ShardId, since, time};
+use crate::replica::{Batch, ConnectionRef, Incarnation, ShardId, time};
 
 /// One message to another node.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -184,28 +184,6 @@ impl PeerMessage {
             .filter(|message| message.message_expiry_interval.is_some())
         {
             *message = time::shifted(message, by_ms());
-        }
-    }
-
-    /// The protocol version that introduced this message.
-    pub fn since(&self) -> u16 {
-        match self {
-            Self::Commands { .. }
-            | Self::Publish { .. }
-            | Self::DeliverShared { .. }
-            | Self::Dispatch { .. }
-            | Self::DispatchStored { .. }
-            | Self::DispatchDone { .. }
-            | Self::Settle { .. }
-            | Self::Settled { .. } => since::BASELINE,
-            Self::DispatchRefused { .. } => since::DISPATCH_REFUSALS,
-            Self::Load { .. } => since::LOAD_REPORTS,
-            Self::DiskAllowance { .. } => since::DISK_REPORTS,
-            Self::Call { .. } | Self::Response { .. } => since::CALLS,
-            Self::Numbered { .. }
-            | Self::Received { .. }
-            | Self::ReadQueue { .. }
-            | Self::QueueRead { .. } => since::NUMBERED_MESSAGES,
         }
     }
 

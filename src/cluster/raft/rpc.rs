@@ -52,8 +52,6 @@ pub enum Request {
     /// An append that only raises the commit index. The leader needs no response to it. The receiving
     /// transport passes it on as `Append`.
     CommitUpdate(#[serde(with = "encoding")] AppendEntriesRequest<TypeConfig>),
-    /// Only nodes of 0.5.0 and earlier send this. The receiving transport passes it on as `Append`.
-    RoundAppend(#[serde(with = "encoding")] AppendEntriesRequest<TypeConfig>),
 }
 
 /// See `Request::ReadCopies`.
@@ -149,7 +147,7 @@ pub async fn execute(
     request: Request,
 ) -> Response {
     match request {
-        Request::Append(rpc) | Request::CommitUpdate(rpc) | Request::RoundAppend(rpc) => raft
+        Request::Append(rpc) | Request::CommitUpdate(rpc) => raft
             .append_entries(rpc)
             .await
             .map_or_else(refused, |result| Response::Append(result.into())),
@@ -280,12 +278,7 @@ mod tests {
         };
         let mut expected = encode(&Request::Append(append.clone())).unwrap();
         expected[1] = 8;
-        assert_eq!(
-            encode(&Request::CommitUpdate(append.clone())).unwrap(),
-            expected
-        );
-        expected[1] = 9;
-        assert_eq!(encode(&Request::RoundAppend(append)).unwrap(), expected);
+        assert_eq!(encode(&Request::CommitUpdate(append)).unwrap(), expected);
     }
 
     #[test]

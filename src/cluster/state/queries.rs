@@ -21,10 +21,7 @@ const PROPOSE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Sends commands to the leader of `meta`. The caller watches the state and proposes them again
 /// until they are applied.
-///
-/// Commands that are newer than the cluster version are dropped.
-pub async fn propose_meta(node: &ClusterState, mut commands: Vec<MetaCommand>) {
-    commands.retain(|command| command.since() <= node.cluster_version());
+pub async fn propose_meta(node: &ClusterState, commands: Vec<MetaCommand>) {
     match node.meta_group().view().leader {
         Some(leader) if leader == node.id => write_meta(node, Payload::Meta(commands)).await,
         Some(leader) => {

@@ -79,7 +79,7 @@ impl Answers {
             self.has_room.notified().await;
         }
         let request = match request {
-            Request::CommitUpdate(append) | Request::RoundAppend(append) => Request::Append(append),
+            Request::CommitUpdate(append) => Request::Append(append),
             request => request,
         };
         let is_append = matches!(request, Request::Append(_));

@@ -32,7 +32,7 @@ const READ_STEP_BYTES: usize = 256 * 1024;
 /// The bytes that the checks add to a frame.
 const CHECK_BYTES: usize = 2 * size_of::<u32>();
 
-/// The id of a call whose sender awaits no answer. A peer of 0.5.0 answers it all the same.
+/// The id of a call whose sender awaits no answer.
 pub(super) const UNANSWERED: u64 = u64::MAX;
 
 /// What a connection is for.

@@ -42,7 +42,7 @@ use crate::env::socket::{Listener, Stream};
 use crate::protocol::control::{Control, PeerAddress, Progress};
 use crate::protocol::ids::node_id;
 use crate::protocol::peer_message::PeerMessage;
-use crate::protocol::version::{ENCRYPTED_LINKS, VERSION_MAX, VERSION_MIN};
+use crate::protocol::version::{ENCRYPTED_LINKS, VERSION_MAX};
 use crate::raft::rpc::{Request, Response};
 use crate::replica::{Incarnation, NodeId, since};
 use crate::settings::Dns;
@@ -347,20 +347,15 @@ impl Transport {
         }
     }
 
-    /// Sends a message, in order. Returns false if the link is down or full, or the peer's protocol
-    /// lacks the message.
+    /// Sends a message, in order. Returns false if the link is down or full.
     pub fn send(&self, node: NodeId, message: PeerMessage) -> bool {
         self.send_for(node, message, Vec::new())
     }
 
     /// Like `send`, with the message's `Outbound::Sessions`.
     pub fn send_for(&self, node: NodeId, message: PeerMessage, sessions: Vec<u64>) -> bool {
-        let since = message.since();
-        let knows = |peer: &Peer| {
-            since <= VERSION_MIN || peer.who().is_some_and(|who| who.version >= since)
-        };
         self.peer(node)
-            .is_some_and(|peer| knows(&peer) && peer.messages.send_message(message, sessions))
+            .is_some_and(|peer| peer.messages.send_message(message, sessions))
     }
 
     pub fn send_control(&self, node: NodeId, control: Control) -> bool {
@@ -374,10 +369,9 @@ impl Transport {
     }
 
     fn send_control_on(&self, class: Class, node: NodeId, control: Control) -> bool {
-        let since = control.since();
-        let knows = |peer: &Peer| peer.who().is_some_and(|who| who.version >= since);
-        self.peer(node)
-            .is_some_and(|peer| knows(&peer) && peer.link(class).send(&Outbound::Control(control)))
+        self.peer(node).is_some_and(|peer| {
+            peer.who().is_some() && peer.link(class).send(&Outbound::Control(control))
+        })
     }
 
     /// For how long a pong on the message link is overdue. `None` if a link to the peer is down,
@@ -398,21 +392,15 @@ impl Transport {
 
     /// Sends on the consensus link. Returns false if it is down or full.
     pub fn send_progress(&self, node: NodeId, progress: Progress) -> bool {
-        let since = progress.since();
-        let knows = |peer: &Peer| {
-            since <= VERSION_MIN || peer.who().is_some_and(|who| who.version >= since)
-        };
         self.peer(node)
-            .is_some_and(|peer| knows(&peer) && peer.consensus.send(&Outbound::Progress(progress)))
+            .is_some_and(|peer| peer.consensus.send(&Outbound::Progress(progress)))
     }
 
-    /// Sends to all connected peers whose protocol has the message.
+    /// Sends to all connected peers.
     pub fn broadcast_control(&self, control: &Control) {
         let peers: Vec<_> = self.peers.read().values().cloned().collect();
         for peer in peers {
-            if control.since() <= peer.who().map_or(VERSION_MIN, |who| who.version) {
-                peer.messages.send(&Outbound::Control(control.clone()));
-            }
+            peer.messages.send(&Outbound::Control(control.clone()));
         }
     }
 

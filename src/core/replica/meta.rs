@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::ids::{Incarnation, NodeId};
-use super::since;
 
 /// A member of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,19 +34,6 @@ pub enum MetaCommand {
     NodeRemoved { node: NodeId },
     /// Raises the cluster version to `level`, which all members support.
     Raise { level: u16 },
-}
-
-impl MetaCommand {
-    /// The cluster version that this command requires. `Raise` requires only that all members can
-    /// decode it.
-    pub fn since(&self) -> u16 {
-        match self {
-            Self::NodeUp { .. }
-            | Self::NodeDown { .. }
-            | Self::NodeRemoved { .. }
-            | Self::Raise { .. } => since::BASELINE,
-        }
-    }
 }
 
 /// A membership change.

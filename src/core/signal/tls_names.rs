@@ -102,7 +102,7 @@ impl ConnectionFacts {
         self.tls.0.as_ref()?.login.as_deref()
     }
 
-    /// It needs `since::WITHDRAWALS`. The text must not contain U+0000. Set the mount point first.
+    /// The text must not contain U+0000. Set the mount point first.
     pub fn set_login(&mut self, login: &str) {
         self.tls.0.get_or_insert_default().login = Some(login.into());
     }
@@ -121,7 +121,7 @@ impl ConnectionFacts {
         Some(&*self.tls.0.as_ref()?.mount_point).filter(|prefix| !prefix.is_empty())
     }
 
-    /// It needs `since::MOUNT_POINTS`. Assigning to `tls` removes the mount point again.
+    /// Assigning to `tls` removes the mount point again.
     pub fn set_mount_point(&mut self, prefix: &str) {
         self.tls = TlsNames::of(
             self.tls

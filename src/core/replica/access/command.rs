@@ -33,7 +33,7 @@ pub enum AccessCommand {
     /// Does one step of merging a committed import, or of discarding an aborted or abandoned one.
     Settle,
     /// Like `Commit`, but only if this many records are staged. A change of a record removes its
-    /// staged text. It needs `since::WHOLE_IMPORTS`.
+    /// staged text.
     CommitWhole {
         import: u64,
         records: usize,

@@ -472,7 +472,6 @@ fn the_commands_and_the_record_keep_their_encodings() {
     ];
     for (extension, start) in extensions {
         assert_eq!(encode(&extension), [start, sha256].concat());
-        assert_eq!(Command::from(extension).since(), 11);
     }
     let retained = with_payload(&message("t"), Bytes::from_static(b"abc"));
     let store = Command::QueueRetained(Box::new(RetainedPage::for_copy(&retained, digest)));
@@ -484,7 +483,7 @@ fn the_commands_and_the_record_keep_their_encodings() {
         sha256,
         b"\x00\x00\x00\x00\x09publisher\x01\x00\x00",
     ];
-    assert_eq!((encode(&store), store.since()), (fields.concat(), 11));
+    assert_eq!(encode(&store), fields.concat());
 
     let key = RecordKey::RetainedCopy(digest).encode();
     assert_eq!(key, [b"\x32", sha256].concat());

@@ -59,7 +59,6 @@ fn check(subject: &Subject, create: impl Fn(&mut Bench), command: &Command) {
     }
     let before = records(&bench);
     let timely = guarded(&bench);
-    assert_eq!(timely.since(), IDENTITIES);
     assert_eq!(
         timely.is_acknowledged_as_effective(),
         command.is_acknowledged_as_effective()
@@ -161,7 +160,6 @@ fn a_message_reaches_a_resumed_session_but_not_the_next_one() {
         message: message("t"),
         targets,
     };
-    assert_eq!(late.since(), IDENTITIES);
     bench.connect(ConnectCommand {
         clean_start: true,
         ..connect("c", on(1, 1, 3))

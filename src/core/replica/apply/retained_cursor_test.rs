@@ -212,5 +212,4 @@ fn a_subscribe_stores_a_cursor_for_each_subscription_that_gets_retained_messages
 fn the_encoding_of_the_option_for_cursors_never_changes() {
     let with = with_cursors(Command::no_op());
     assert_eq!(encode(&with), [1, 12, 1, 1, 14, 0, 0]);
-    assert_eq!(Command::from(with).since(), 11);
 }

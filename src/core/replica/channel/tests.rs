@@ -14,7 +14,7 @@ use crate::replica::command::PartCommand;
 use crate::replica::large_payload::{self, Cut};
 use crate::replica::payloads::{INLINE_BYTES_MAX, PART_BYTES};
 use crate::replica::testing::{Bench, Disk, LEADER, on, outbox_of};
-use crate::replica::{Command, Event, ExpiryBatch, OutboxEvent, Outcome, ShardId, since};
+use crate::replica::{Command, Event, ExpiryBatch, OutboxEvent, Outcome, ShardId};
 
 const OWNER: u64 = 7;
 
@@ -760,7 +760,6 @@ fn a_large_payload_travels_in_parts_and_is_stored_once() {
             }),
         );
     }
-    assert_eq!(command.since(), since::CHANNELS);
     rig.apply(LEADER, command);
     rig.restart();
     assert_eq!(rig.bench.state.stored_payload_count(), 0);

@@ -35,7 +35,6 @@ use crate::replica::message::without_content;
 use crate::replica::records::{PayloadDigest, decode, encode};
 use crate::replica::retained::cursor::{RetainedEntry, RetainedPage};
 use crate::replica::sessions::{Checkpoint, ConsumerAction, ConsumerCommand, Declaration};
-use crate::replica::since;
 use crate::signal::Initiator;
 
 const ACCESS_PREFIX: &str = "\0access/";
@@ -81,24 +80,6 @@ impl ConsumerCommand {
             name: name.unwrap_or(&self.name),
             action: &self.action,
             drop_detail,
-        }
-    }
-
-    /// See `Command::since`. Unlike `operation`, it does not copy the records of an
-    /// `AccessCommand`.
-    pub(crate) fn since(&self) -> u16 {
-        if let Some(verb) = self.access_verb() {
-            if verb == "commit-whole" {
-                since::WHOLE_IMPORTS
-            } else {
-                since::ACCESS_TABLE
-            }
-        } else if self.checkpoint().is_some() {
-            since::CHECKPOINTS
-        } else if self.name_and_drop_detail().is_some() {
-            since::DROP_DETAILS
-        } else {
-            since::CONSUMERS
         }
     }
 
@@ -285,17 +266,6 @@ impl ChannelCommand {
         }
     }
 
-    /// See `Command::since`.
-    pub(crate) fn since(&self) -> u16 {
-        match self.envelope() {
-            Some(envelope) if envelope.metadata == EXTENSION => self
-                .extension()
-                .map_or(since::EXTENSIONS, |extension| extension.since()),
-            Some(_) => since::CHANNEL_POSITIONS,
-            None => since::CHANNELS,
-        }
-    }
-
     /// Whether a consumer submits this command. These keep their order among themselves, and never
     /// wait behind senders' commands.
     pub fn is_of_consumer(&self) -> bool {
@@ -330,7 +300,7 @@ impl ChannelCommand {
         None
     }
 
-    fn extension(&self) -> Option<Extension> {
+    pub(super) fn extension(&self) -> Option<Extension> {
         let envelope = self.envelope().filter(|it| it.metadata == EXTENSION)?;
         decode(&[], &envelope.body).ok()
     }
@@ -428,7 +398,6 @@ impl RetainedPage {
 
 impl ConnectCommand {
     /// Makes the outcome `Refused(NotAuthorized)` if the client id has a session of another user.
-    /// It needs `since::EXTENSIONS`.
     pub fn restrict_to_owner(&mut self) {
         self.user_properties
             .push((ByteString::from_static(FOR_OWNER), ByteString::new()));

@@ -59,15 +59,6 @@ fn the_encoding_of_an_access_command_never_changes() {
         encode(&stage),
         b"\x01\x0d\x00access/stage\x00\x02\x02k2\x01b\x00\x00\x07\x00"
     );
-    assert_eq!(stage.since(), 7);
-    assert_eq!(
-        carrier_of(AccessCommand::CommitWhole {
-            import: 7,
-            records: 1
-        })
-        .since(),
-        8
-    );
 }
 
 #[test]
@@ -128,7 +119,7 @@ fn a_drop_detail_is_not_part_of_the_consumers_name() {
 }
 
 #[test]
-fn a_durable_command_keeps_its_version_and_order_without_its_body() {
+fn a_durable_command_keeps_its_order_without_its_body() {
     let leave = DurableCommand::Leave {
         name: "s".into(),
         group: "g".into(),
@@ -138,14 +129,11 @@ fn a_durable_command_keeps_its_version_and_order_without_its_body() {
     assert_eq!(carrier.operation(), Operation::Durable(leave));
     carrier.set_body(Bytes::new());
     assert_eq!(carrier.operation(), Operation::MalformedDurable);
-    assert_eq!(
-        (carrier.since(), carrier.is_of_consumer(), carrier.adds_to()),
-        (7, true, None)
-    );
+    assert_eq!((carrier.is_of_consumer(), carrier.adds_to()), (true, None));
 }
 
 #[test]
-fn an_extension_keeps_its_version_and_order_without_its_body() {
+fn an_extension_keeps_its_order_without_its_body() {
     let extension = Extension::SetMemberWait { seconds: 5 };
     let Command::Channel(mut carrier) = extension.clone().into() else {
         panic!("not a channel command")
@@ -153,10 +141,7 @@ fn an_extension_keeps_its_version_and_order_without_its_body() {
     assert_eq!(carrier.operation(), Operation::Extension(extension));
     carrier.set_body(Bytes::new());
     assert_eq!(carrier.operation(), Operation::MalformedExtension);
-    assert_eq!(
-        (carrier.since(), carrier.is_of_consumer(), carrier.adds_to()),
-        (8, false, None)
-    );
+    assert_eq!((carrier.is_of_consumer(), carrier.adds_to()), (false, None));
 }
 
 #[test]

@@ -179,48 +179,14 @@ pub enum CommandOption {
 impl Extension {
     /// See `Command::since`. An older node would skip the command, so its replica would differ.
     pub(crate) fn since(&self) -> u16 {
-        match self {
-            Self::DiscardDamaged { .. }
-            | Self::Purge { .. }
-            | Self::EndGroup { .. }
-            | Self::SetMemberWait { .. }
-            | Self::AwaitMember { .. }
-            | Self::ExemptHeld { .. }
-            | Self::ClaimRetained { .. }
-            | Self::Withhold { .. }
-            | Self::WithholdShared { .. }
-            | Self::CancelWill { .. }
-            | Self::RemoveAbandoned { .. } => since::EXTENSIONS,
-            Self::SetWindow { .. } => since::SEND_AHEAD,
-            Self::ReturnAssigned { .. } => since::RECALLED_ASSIGNMENTS,
-            Self::SetUnconfirmed { .. } => since::UNCONFIRMED_VALUES,
-            Self::Configure { version, .. } => since::IDENTITIES.max(*version),
-            Self::With { options, command } => options
-                .iter()
-                .map(CommandOption::since)
-                .fold(since::IDENTITIES.max(command.since()), u16::max),
-            Self::Announce { .. } => since::CLUSTER_EVENTS,
-            Self::CheckAllWills(_) | Self::DecideWills(_) | Self::RecordLogin { .. } => {
-                since::WITHDRAWALS
-            }
-            Self::RestartDeadlines => since::RESTARTED_DEADLINES,
-            Self::SetExcessMax(_) | Self::DropExcess { .. } => since::QUEUE_EXCESS,
-            Self::SetShortage(_) => since::GRACE_PERIODS,
-            Self::EndLost { .. } => since::STEPWISE_ENDS,
-            Self::DropRefused { .. } => since::REFUSED_DELIVERIES,
-            Self::ClaimCopy(_) | Self::QueueCopies { .. } | Self::ForgetCopies(_) => {
-                since::RETAINED_REFERENCES
-            }
-            Self::ReviewBacklog { .. } => since::BACKLOG_WAITS,
-        }
-    }
-}
-
-impl CommandOption {
-    fn since(&self) -> u16 {
-        match self {
-            Self::OnlyFor(_) => since::IDENTITIES,
-            Self::StartCursors => since::SUBSCRIBE_CURSORS,
+        if let Self::Configure { version, .. } = self {
+            *version
+        } else if let Self::With { command, .. } = self {
+            command.since()
+        } else if matches!(self, Self::ReviewBacklog { .. }) {
+            since::BACKLOG_WAITS
+        } else {
+            since::BASELINE
         }
     }
 }

@@ -72,8 +72,8 @@ pub enum Command {
         client: ByteString,
         connection: ConnectionRef,
         initiator: Initiator,
-        /// With `Initiator::Unspecified`, events omit it, and it needs cluster version 8. Server
-        /// shutting down then says that the node is stopping or draining.
+        /// With `Initiator::Unspecified`, events omit it. Server shutting down then says that
+        /// the node is stopping or draining.
         reason_code: Option<u8>,
         /// Whether the Will is to be published (after its delay).
         will: bool,
@@ -278,69 +278,12 @@ impl Command {
     /// The cluster version that this command requires. Every member decodes it, so it must not be
     /// proposed earlier.
     pub fn since(&self) -> u16 {
-        match self {
-            Self::Whole { command, .. } => command.since(),
-            Self::QueueRetained(page) if page.carries_copy() => since::RETAINED_REFERENCES,
-            Self::QueueRetained(_) => since::RETAINED_CURSORS,
-            Self::Consumer(command) => command.since(),
-            Self::Subscribe {
-                connection: ConnectionRef::OPERATOR,
-                ..
-            }
-            | Self::Unsubscribe {
-                connection: ConnectionRef::OPERATOR,
-                ..
-            } => since::OPERATOR_SUBSCRIPTIONS,
-            Self::Disconnect {
-                initiator,
-                reason_code,
-                ..
-            } if carries_node_condition(*initiator, *reason_code) => since::EXTENSIONS,
-            Self::Channel(command) => command.since(),
-            Self::Restore(_) => since::RESTORE,
-            Self::Enqueue { targets, .. } => newest(targets.iter()),
-            Self::Take(take) => newest(take.enqueue.iter().flat_map(|(_, targets)| targets)),
-            Self::Declare(_) => since::DECLARED_GROUPS,
-            Self::AssignSharedFrom { .. } => since::RETURNED_ASSIGNMENTS,
-            Self::Connect(connect) | Self::ConnectWithin { connect, .. }
-                if connect.is_restricted_to_owner() =>
-            {
-                since::EXTENSIONS
-            }
-            Self::ConnectWithin { connect, window } => {
-                Self::window_since(*window).max(connect.take_over.since())
-            }
-            Self::Connect(connect) => connect.take_over.since(),
-            Self::LendShared { .. } => since::SHARED_PREFETCH,
-            Self::ClockSkew { .. } => since::CLOCK_SKEW,
-            Self::Discard { .. } => since::DISCARD,
-            Self::SetLimits(_) | Self::ExpireUnheard { .. } => since::BYTE_LIMITS,
-            Self::Unheard(command) => since::OUTBOX_BYPASS.max(command.since()),
-            Self::Disconnect { .. }
-            | Self::NodeDown { .. }
-            | Self::Subscribe { .. }
-            | Self::Unsubscribe { .. }
-            | Self::Receive { .. }
-            | Self::Release { .. }
-            | Self::Acknowledge { .. }
-            | Self::AcknowledgeShared { .. }
-            | Self::AssignShared { .. }
-            | Self::RemoveGroup { .. }
-            | Self::Retain { .. }
-            | Self::TrimOutbox { .. }
-            | Self::Expire { .. }
-            | Self::RemoveSession { .. }
-            | Self::Kick { .. }
-            | Self::Part(_) => since::BASELINE,
+        if let Self::Channel(carrier) = self
+            && let Some(extension) = carrier.extension()
+        {
+            return extension.since();
         }
-    }
-
-    pub(crate) fn window_since(window: u16) -> u16 {
-        if usize::from(window) > IN_FLIGHT_MAX {
-            since::LARGE_WINDOWS
-        } else {
-            since::CONNECT_WINDOWS
-        }
+        since::BASELINE
     }
 
     /// Builds the connect command for a client with send window `window`. A window beyond `u16` is
@@ -464,14 +407,6 @@ pub enum TakeOver {
 }
 
 impl TakeOver {
-    /// See `Command::since`.
-    fn since(self) -> u16 {
-        match self {
-            Self::Settled(_) | Self::Any => since::BASELINE,
-            Self::Lost(_) => since::LOST_CONNECTIONS,
-        }
-    }
-
     /// Whether it may take over this connection.
     pub(super) fn allows(self, present: ConnectionRef) -> bool {
         match self {
@@ -513,22 +448,6 @@ pub enum Target {
     /// A shared subscription's queue, for a message that was assigned but never sent. The queue
     /// limit does not apply.
     Returned { group: GroupId },
-}
-
-impl Target {
-    /// See `Command::since`.
-    pub fn since(&self) -> u16 {
-        match self {
-            Self::Session { .. } if RoutingOptions::of(self).is_some() => since::IDENTITIES,
-            Self::Session { .. } if self.shortage().is_some() => since::ABANDONED_DROPS,
-            Self::Session { .. } | Self::Group { .. } => since::BASELINE,
-            Self::Member { .. } | Self::Returned { .. } => since::RETURNED_ASSIGNMENTS,
-        }
-    }
-}
-
-fn newest<'a>(targets: impl Iterator<Item = &'a Target>) -> u16 {
-    targets.map(Target::since).max().unwrap_or(since::BASELINE)
 }
 
 /// The assignment of a shared queue's entry to one member.

@@ -28,7 +28,7 @@ pub struct RoutingOptions {
 }
 
 impl Target {
-    /// The drop mark. It needs `since::ABANDONED_DROPS`.
+    /// The drop mark.
     pub fn drop_mark(shortage: Shortage) -> Self {
         Self::Session {
             client: ByteString::new(),

@@ -6,13 +6,13 @@ use bytes::Bytes;
 
 use super::excess_test::{ON, with_rules};
 use crate::mqtt::QoS;
+use crate::replica::Position;
 use crate::replica::command::{Command, ConnectCommand, PartCommand, RoutingOptions, Target};
 use crate::replica::event::{Event, Outcome};
 use crate::replica::message::with_payload;
 use crate::replica::outbox::OutboxEvent;
 use crate::replica::records::encode;
 use crate::replica::testing::{connect, group, message, subscription, to_session};
-use crate::replica::{Position, since};
 use crate::signal::shortage::Shortage;
 use crate::signal::{Dropped, Receiver};
 
@@ -31,7 +31,7 @@ fn drops(events: &[Event]) -> Vec<Dropped> {
 
 #[test]
 fn the_shard_stores_a_report_for_each_queue_after_the_mark_that_still_exists() {
-    let mut bench = with_rules(since::ABANDONED_DROPS, 0);
+    let mut bench = with_rules(11, 0);
     bench.connect(connect("replaced", ON));
     let shared = group("g", "t");
     let mut targets = vec![
@@ -75,7 +75,7 @@ fn the_shard_stores_a_report_for_each_queue_after_the_mark_that_still_exists() {
 
 #[test]
 fn an_uploaded_message_keeps_its_mark() {
-    let mut bench = with_rules(since::ABANDONED_DROPS, 0);
+    let mut bench = with_rules(11, 0);
     bench.run(Command::Subscribe {
         client: "a".into(),
         connection: ON,
@@ -102,6 +102,6 @@ fn the_mark_keeps_its_encoding() {
     for (shortage, number) in [(Shortage::Memory, 0), (Shortage::Disk, 1)] {
         let mark = Target::drop_mark(shortage);
         assert_eq!(encode(&mark), [1, 0, 0, 0, 0, 1, number, 0]);
-        assert_eq!((mark.shortage(), mark.since()), (Some(shortage), 11));
+        assert_eq!(mark.shortage(), Some(shortage));
     }
 }

@@ -283,6 +283,5 @@ fn the_encodings_never_change() {
         ),
     ] {
         assert_eq!(encode(&extension), bytes);
-        assert_eq!(Command::from(extension).since(), 9);
     }
 }

@@ -331,5 +331,4 @@ fn the_encodings_never_change() {
     assert_eq!(encode(&Shortage::ALL), [1, 0, 1, 2, 3, 4, 5]);
     let extension = Extension::SetShortage(Some(Shortage::Disk));
     assert_eq!(encode(&extension), [1, 23, 1, 1]);
-    assert_eq!(Command::from(extension).since(), 10);
 }

@@ -585,19 +585,8 @@ fn the_command_of_version_2_writes_the_event_of_version_2() {
     }];
     let old = Command::AssignShared {
         group: id.clone(),
-        assignments: assignments.clone(),
+        assignments,
     };
-    assert_eq!(
-        (
-            old.since(),
-            Command::AssignSharedFrom {
-                group: id,
-                assignments
-            }
-            .since()
-        ),
-        (2, 3)
-    );
     bench.run(old);
     let OutboxEvent::Assigned { message, .. } = &*last_outbox(&bench) else {
         panic!()

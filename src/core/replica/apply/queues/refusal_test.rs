@@ -8,7 +8,7 @@ use crate::replica::apply::queues::removal_test::with_worker;
 use crate::replica::message::with_payload;
 use crate::replica::records::encode;
 use crate::replica::testing::{Bench, Disk, connect, group, message, on, to_session};
-use crate::replica::{Command, Event, Extension, Target, since};
+use crate::replica::{Command, Event, Extension, Target};
 
 fn refusal() -> DeliveryRefusal {
     DeliveryRefusal::new(0x99, Some("not an image".into()))
@@ -99,13 +99,12 @@ fn a_job_counts_for_its_group_until_it_is_refused_and_its_report_names_the_membe
 }
 
 #[test]
-fn the_command_needs_version_11_and_it_and_the_mark_keep_their_encoding() {
+fn the_command_and_the_mark_keep_their_encoding() {
     let command = command(on(1, 2, 3), Some(group("g", "t")));
     assert_eq!(
         encode(&command),
         b"\x01\x19\x01c\x01\x02\x03\x01\x01g\x01t\x01\x99\x01\x0cnot an image"
     );
-    assert_eq!(Command::from(command).since(), since::REFUSED_DELIVERIES);
     for (text, value) in [(None, "128"), (Some(""), "128 "), (Some("a b"), "128 a b")] {
         let refusal = DeliveryRefusal::new(0x80, text.map(ByteString::from));
         let dropped = Dropped {

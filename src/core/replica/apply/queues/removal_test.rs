@@ -480,10 +480,7 @@ fn a_wait_is_stored_and_starts_again_with_a_node() {
     let mut bench = with_worker(Some(60), QoS::AtLeastOnce);
     let disk = Disk::default();
     let stop = ended(Initiator::Unspecified, Some(ReasonCode::ServerShuttingDown));
-    assert_eq!(
-        (stop.since(), outbox_of(&bench.run(stop).1)),
-        (8, vec!["-c UNSPECIFIED none".to_owned()])
-    );
+    assert_eq!(outbox_of(&bench.run(stop).1), ["-c UNSPECIFIED none"]);
     disk.write(&mut bench.state);
     bench.state = disk.load_whole();
     bench.now_ms += 3_600_000;
@@ -510,7 +507,7 @@ fn a_wait_is_stored_and_starts_again_with_a_node() {
 }
 
 #[test]
-fn extensions_need_version_8_and_keep_their_encoding() {
+fn the_commands_keep_their_encoding() {
     let annotation = Annotation::new(vec![("k".into(), "v".into())], Some(9));
     let cases: [(Extension, &[u8]); 5] = [
         (
@@ -544,7 +541,6 @@ fn extensions_need_version_8_and_keep_their_encoding() {
     ];
     for (extension, bytes) in cases {
         assert_eq!(encode(&extension), bytes);
-        assert_eq!(Command::from(extension).since(), 8);
     }
     assert_eq!(
         encode(&Command::from(Extension::SetMemberWait { seconds: 60 })),

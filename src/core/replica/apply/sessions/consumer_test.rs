@@ -85,7 +85,7 @@ fn a_consumer_has_its_own_byte_limit_and_its_losses_name_it() {
 }
 
 #[test]
-fn a_drop_detail_needs_version_7_and_is_reported_with_the_dropped_message() {
+fn a_drop_detail_is_reported_with_the_dropped_message() {
     let (mut bench, epoch) = declared(declaration(&["#"]));
     for topic in ["1", "2", "3"] {
         bench.enqueue(ID, &message(topic));
@@ -98,8 +98,8 @@ fn a_drop_detail_needs_version_7_and_is_reported_with_the_dropped_message() {
         name: "sink".into(),
         action: ConsumerAction::Acknowledge { epoch, steps },
     };
-    let detailed = plain.clone().with_drop_detail("HTTP 422");
-    assert_eq!((plain.since(), detailed.since()), (6, 7));
+    let detailed = plain.with_drop_detail("HTTP 422");
+
     let (outcome, events) = bench.run(Command::Consumer(Box::new(detailed)));
     assert_eq!((outcome, bench.queued_seqs(ID)), (Outcome::Done, vec![3]));
     let reports = events.iter().filter_map(|event| {
@@ -204,7 +204,7 @@ fn a_checkpoint_is_replaced_only_by_its_next_revision() {
 }
 
 #[test]
-fn checkpoints_need_version_7_and_keep_their_encoding() {
+fn checkpoints_keep_their_encoding() {
     let Command::Consumer(command) = save(1, "ab") else {
         panic!("not a consumer command")
     };
@@ -212,7 +212,6 @@ fn checkpoints_need_version_7_and_keep_their_encoding() {
         crate::replica::records::encode(&command)[1..],
         *b"\x10\0checkpoint/sink\x00\x01\x02ab\x00\x00\x01\x00"
     );
-    assert_eq!(save(1, "ab").since(), 7);
     let mut bench = Bench::new();
     bench.run(save(1, "ab"));
     assert!(
@@ -227,7 +226,6 @@ fn keep_expired(bench: &mut Bench, keep: bool) {
     let command = Command::Consumer(Box::new(
         bench.state.keep_expired_command("sink", keep).unwrap(),
     ));
-    assert_eq!(command.since(), 7);
     assert_eq!(bench.run(command).0, Outcome::Done);
     assert_eq!(bench.state.keep_expired_command("sink", keep), None);
 }

@@ -163,8 +163,7 @@ fn an_interrupted_session_expires_if_there_is_no_outage() {
 }
 
 #[test]
-fn the_command_and_the_record_need_version_9_and_keep_their_encoding() {
-    assert_eq!(Command::from(Extension::RestartDeadlines).since(), 9);
+fn the_command_and_the_record_keep_their_encoding() {
     assert_eq!(encode(&Extension::RestartDeadlines), [1, 15]);
     let key = RecordKey::Interrupted("c".into()).encode();
     assert_eq!(key, b"\x1fc");

@@ -185,10 +185,8 @@ fn the_encodings_do_not_change() {
         messages: Vec::new(),
     };
     assert_eq!(encode(&announce), *b"\x01\x13\x01\x01n\x07\x01\x01n\x01t\0");
-    assert_eq!(Command::from(announce).since(), 9);
     let step = end_lost(vec!["c".into()]);
     assert_eq!(encode(&step), *b"\x01\x18\x01\x01\x01\x01c");
-    assert_eq!(Command::from(step).since(), 10);
     let drained = EndedOn::new(5, Some(NodeFault::Maintenance));
     assert_eq!(encode(&drained), [1, 5, 1, 1]);
 

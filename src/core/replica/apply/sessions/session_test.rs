@@ -116,7 +116,6 @@ fn the_encodings_are_fixed() {
         ),
     ] {
         assert_eq!(encode(&command), bytes);
-        assert_eq!(Command::from(command).since(), 9);
     }
     assert_eq!(RecordKey::Unconfirmed("c".into()).encode(), b"\x1Cc");
 }

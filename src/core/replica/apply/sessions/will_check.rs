@@ -124,7 +124,7 @@ impl State {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::replica::command::{Command, ConnectCommand, Extension};
+    use crate::replica::command::{ConnectCommand, Extension};
     use crate::replica::records::{RecordKey, encode};
     use crate::replica::testing::{Bench, Disk, connect, disconnect, facts, on, will};
 
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn the_commands_and_records_need_version_9_and_keep_their_encoding() {
+    fn the_commands_and_records_keep_their_encoding() {
         let id = Position {
             index: 2,
             ordinal: 3,
@@ -248,7 +248,6 @@ mod tests {
         ];
         for (command, bytes) in commands {
             assert_eq!(encode(&command), bytes);
-            assert_eq!(Command::from(command).since(), 9);
         }
         assert_eq!(
             RecordKey::DueWill(id).encode(),

@@ -560,7 +560,7 @@ fn the_encodings_of_version_7_never_change() {
         },
     ];
     let commands = commands.map(|command| Command::from(ChannelCommand::from(command)));
-    assert!(commands.iter().all(|command| command.since() == 7));
+
     let mut encoded = commands.map(|command| hex(&encode(&command)[1..])).to_vec();
 
     let mut rig = Rig::with_events(4);
