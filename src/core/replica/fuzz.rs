@@ -299,8 +299,8 @@ impl World {
         let state = &self.running;
         assert_eq!(state.check_payloads(), Ok(()));
         let queues = state
-            .sessions()
-            .map(|session| (&session.queue, &session.queue_head));
+            .stored_sessions()
+            .map(|session| (&*session.queue, &session.queue_head));
         let queues: Vec<_> = queues
             .chain(
                 state
@@ -333,18 +333,18 @@ impl World {
         assert_eq!(
             state.subscription_count(),
             state
-                .sessions()
+                .stored_sessions()
                 .map(|session| session.subscriptions.len())
                 .sum::<usize>()
         );
-        assert_eq!(state.session_count(), state.sessions().count());
+        assert_eq!(state.session_count(), state.stored_sessions().count());
         let connected: BTreeMap<_, _> = state
-            .sessions()
+            .stored_sessions()
             .filter_map(|session| Some((session.client.clone(), session.connection?)))
             .collect();
         assert_eq!(connected, self.announced);
         assert_eq!(state.connected_count(), connected.len());
-        for session in state.sessions() {
+        for session in state.stored_sessions() {
             assert!(session.queue_head.sent_seq < session.queue_head.next_seq);
             assert!(session.is_persistent() || session.connection.is_some());
             assert!(
@@ -541,7 +541,7 @@ impl World {
         self.connections += 1;
         let present = self
             .running
-            .session(&client)
+            .stored_session(&client)
             .and_then(|session| session.connection);
         let clean_start = draw.flag();
         let session_expiry_interval_s = seconds(draw);
@@ -585,7 +585,7 @@ impl World {
     fn connection(&self, client: &str, draw: &mut Draw<'_>) -> ConnectionRef {
         let current = self
             .running
-            .session(client)
+            .stored_session(client)
             .and_then(|session| session.connection);
         if draw.byte() & 7 == 7 {
             on(0, 1, 0)

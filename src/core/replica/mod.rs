@@ -105,13 +105,8 @@ pub mod retained_cursor {
 
 /// Sessions and queues as the shard stores them.
 pub mod session {
-    pub use super::queues::Held;
-    pub use super::queues::{Group, Queue, QueueEntry, QueueHead};
-    pub use super::sessions::Session;
-    pub use super::{
-        queues::LazyQueue,
-        sessions::{DueWill, StoredSession, SubscriptionSet},
-    };
+    pub use super::queues::{Group, Held, LazyQueue, Queue, QueueEntry, QueueHead};
+    pub use super::sessions::{DueWill, StoredSession, SubscriptionSet};
 }
 
 /// The in-memory form of a queue entry.

@@ -37,27 +37,6 @@ fn no_channel_or_mailbox_is_unbounded() {
     assert!(found.is_empty(), "{}", found.join("\n"));
 }
 
-#[test]
-fn no_session_is_read_through_an_accessor_that_copies_it() {
-    const COPYING: &[&str] = &[
-        "state.session(",
-        "state.sessions(",
-        ".sessions_after(",
-        ".sessions_to_count(",
-        ".internal_sessions(",
-    ];
-    for file in source::production("") {
-        let code: String = file.lines.iter().map(|(_, line)| line.trim()).collect();
-        let found = COPYING.iter().find(|call| code.contains(**call));
-        assert_eq!(
-            found,
-            None,
-            "{} must use the accessor with `stored_`",
-            file.path.display()
-        );
-    }
-}
-
 /// Clients are served only from the previous release's cluster version. So only the replay of old
 /// logs, and writes before the version is raised, depend on a version up to that.
 #[test]

@@ -129,7 +129,7 @@ fn a_connection_of_a_dead_incarnation_is_refused() {
         Outcome::Refused(crate::mqtt::ReasonCode::ServerUnavailable)
     );
     assert!(events.is_empty());
-    assert!(bench.state.session("c").is_none());
+    assert!(bench.state.stored_session("c").is_none());
 }
 
 #[test]
@@ -151,7 +151,7 @@ fn time_never_runs_back() {
     bench.connect(connect("d", on(1, 1, 2)));
     bench.run(crate::replica::testing::disconnect("d", on(1, 1, 2), false));
     assert_eq!(
-        bench.state.session("d").unwrap().expires_at_ms,
+        bench.state.stored_session("d").unwrap().expires_at_ms,
         Some(1_100_000)
     );
 }

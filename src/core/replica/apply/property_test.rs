@@ -198,7 +198,7 @@ impl Driver {
         let name = |client: usize| bytestring::ByteString::from(CLIENTS[client]);
         let current = |client: usize| {
             state
-                .session(CLIENTS[client])
+                .stored_session(CLIENTS[client])
                 .and_then(|session| session.connection)
                 .unwrap_or(on(0, 0, 0))
         };
@@ -543,7 +543,7 @@ fn script() -> impl Strategy<Value = Vec<(Vec<Op>, u64, bool)>> {
 /// Checks the invariants of a state.
 fn check(state: &State) {
     assert_eq!(state.check_payloads(), Ok(()));
-    let queues = state.sessions().map(|s| (&s.queue, &s.queue_head));
+    let queues = state.stored_sessions().map(|s| (&*s.queue, &s.queue_head));
     // Messages returned to a group may exceed its limit.
     let queues: Vec<_> = queues.map(|(queue, head)| (queue, head, true)).collect();
     assert!(
@@ -579,7 +579,7 @@ fn check(state: &State) {
     assert_eq!(
         state.subscription_count(),
         state
-            .sessions()
+            .stored_sessions()
             .map(|s| s.subscriptions.len())
             .sum::<usize>()
     );
@@ -600,7 +600,7 @@ fn check(state: &State) {
         assert_eq!(queue.retained_count as usize, retained);
         assert!(!limited || entries.len() - retained <= head.limit as usize);
     }
-    for session in state.sessions() {
+    for session in state.stored_sessions() {
         let connected = session.connection.is_some();
         assert!(session.is_persistent() || connected);
         assert!(!connected || (session.expires_at_ms.is_none() && session.will_due_ms.is_none()));
@@ -615,11 +615,14 @@ fn check(state: &State) {
     assert_eq!(fresh.due, state.due);
     assert_eq!(fresh.footprint().sessions == 0, state.session_count() == 0);
     assert_eq!(fresh.replicated_footprint(), state.replicated_footprint());
-    assert!(fresh.sessions().eq(state.sessions()), "a copy is stale");
+    assert!(
+        fresh.stored_sessions().eq(state.stored_sessions()),
+        "a copy is stale"
+    );
     assert_eq!(fresh.sessions, state.sessions);
     assert_eq!(fresh.groups, state.groups);
     for (client, groups) in &state.sessions.assigned {
-        let session = state.session(client).expect("of a session");
+        let session = state.stored_session(client).expect("of a session");
         assert!(!groups.is_empty());
         // An offline member keeps only the assigned entries that were sent.
         assert!(
@@ -781,17 +784,17 @@ proptest! {
         prop_assert_eq!(running.digest(), other.digest());
         check(&running);
         prop_assert_eq!((running.failure(), other.failure()), (None, None));
-        prop_assert_eq!(running.session_count(), running.sessions().count());
+        prop_assert_eq!(running.session_count(), running.stored_sessions().count());
         prop_assert_eq!(
             running.connected_count(),
             running
-                .sessions()
+                .stored_sessions()
                 .filter(|s| s.connection.is_some())
                 .count()
         );
         // The state, the lifecycle events and the connection events agree on the connected clients.
         let connected: BTreeMap<_, _> = running
-            .sessions()
+            .stored_sessions()
             .filter_map(|s| Some((s.client.to_string(), s.connection?)))
             .collect();
         prop_assert_eq!(&connected, &watcher.mirrored);

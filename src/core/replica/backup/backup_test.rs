@@ -230,7 +230,7 @@ fn a_restored_queue_keeps_its_positions_and_ignores_the_limit() {
     }
     assert_eq!(
         (
-            bench.state.session("c").unwrap().queue_head.sent_seq,
+            bench.state.stored_session("c").unwrap().queue_head.sent_seq,
             bench.state.subscription_count()
         ),
         (6, 1)

@@ -33,7 +33,7 @@ impl LazyQueue {
         }
     }
 
-    pub(crate) fn to_queue(&self) -> Queue {
+    fn to_queue(&self) -> Queue {
         self.queue
             .as_deref()
             .map_or_else(|| unused(self.begun_seq, self.id), Queue::clone)

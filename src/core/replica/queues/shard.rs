@@ -16,7 +16,7 @@ use crate::signal::DropReason;
 const ACKNOWLEDGED_ENTRIES: usize = 65_535;
 const ACKNOWLEDGED_BYTES: u64 = 64 * 1024 * 1024;
 
-/// The limits and counts of a shard's queues. A queue itself is part of its `Session` or `Group`.
+/// The limits and counts of a shard's queues. A queue itself is part of its session or group.
 #[derive(Debug, Default)]
 pub(crate) struct Queues {
     pub limits: Option<StoredLimits>,

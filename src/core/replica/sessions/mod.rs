@@ -13,7 +13,7 @@ mod interrupted;
 mod keep_expired;
 mod layout;
 mod lifetime;
-mod released;
+
 mod session;
 mod shard;
 mod shared_names;
@@ -30,7 +30,7 @@ pub use consumer::{
 };
 pub use cut_off::CutOff;
 pub use due_wills::DueWill;
-pub use released::Session;
+
 pub use session::{StoredSession, SubscriptionRecord, WillRecord};
 pub use subscription_set::SubscriptionSet;
 

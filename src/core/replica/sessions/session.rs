@@ -33,7 +33,7 @@ pub struct StoredSession {
     pub will_due_ms: Option<u64>,
     /// Shard time in ms; set while disconnected with a finite expiry.
     pub expires_at_ms: Option<u64>,
-    /// Not part of this struct's released encoding, like the fields below. See `layout` for their
+    /// Not part of this struct's encoding, like the fields below. See `layout` for their
     /// records.
     #[serde(skip)]
     pub subscriptions: SubscriptionSet,

@@ -41,11 +41,6 @@ fn place(slot: u32) -> (usize, usize) {
 }
 
 impl<T> Slots<T> {
-    /// All slots are below this number, which never decreases.
-    pub(super) fn capacity(&self) -> usize {
-        self.chunks.len() * CHUNK_SLOTS as usize
-    }
-
     pub(super) fn get(&self, slot: u32) -> Option<&T> {
         let (chunk, index) = place(slot);
         self.chunks.get(chunk)?.as_ref()?.values[index].as_ref()

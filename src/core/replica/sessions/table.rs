@@ -19,7 +19,6 @@ use hashbrown::hash_table::Entry;
 
 use super::layout::Layout;
 use super::lifetime::Lifetime;
-use super::released::Session;
 use super::session::StoredSession;
 use super::slots::Slots;
 use crate::replica::ids::ConnectionRef;
@@ -40,8 +39,6 @@ pub(crate) struct SessionTable {
     ordered: OnceLock<BTreeSet<ByteString>>,
     /// Like `ordered`, for the sessions that have a user name.
     by_user: OnceLock<BTreeSet<UserKey>>,
-    /// The copies that `released` has made, by slot. The broker itself makes none.
-    copies: OnceLock<Vec<OnceLock<Box<Session>>>>,
     /// The slot that was last borrowed for a change.
     last_changed: u32,
 }
@@ -88,7 +85,6 @@ impl Default for SessionTable {
             len: 0,
             ordered: OnceLock::new(),
             by_user: OnceLock::new(),
-            copies: OnceLock::new(),
             last_changed: 0,
         }
     }
@@ -128,7 +124,6 @@ impl SessionTable {
 
     pub(crate) fn stored_mut(&mut self, client: &str) -> Option<&mut Stored> {
         let slot = self.slot_of(client)?;
-        self.forget_copy(slot);
         // Any change may allocate or empty a queue, so the table frees it and not each caller.
         let previous = std::mem::replace(&mut self.last_changed, slot);
         if previous != slot
@@ -137,27 +132,6 @@ impl SessionTable {
             stored.session.queue.free_if_unused();
         }
         self.slots.get_mut(slot)
-    }
-
-    /// A copy of a session in its released form, which is kept until the session changes.
-    pub(crate) fn released(&self, client: &str) -> Option<&Session> {
-        let slot = self.slot_of(client)?;
-        let session = &self.slots.get(slot)?.session;
-        let copies = self
-            .copies
-            .get_or_init(|| vec![OnceLock::new(); self.slots.capacity()]);
-        Some(
-            copies
-                .get(slot as usize)?
-                .get_or_init(|| Box::new(Session::of(session))),
-        )
-    }
-
-    fn forget_copy(&mut self, slot: u32) {
-        if let Some(copies) = self.copies.get_mut() {
-            copies.resize_with(self.slots.capacity(), OnceLock::new);
-            copies[slot as usize].take();
-        }
     }
 
     pub(crate) fn get(&self, client: &str) -> Option<&StoredSession> {
@@ -210,22 +184,20 @@ impl SessionTable {
             stamp,
             lifetime: Lifetime::default(),
         };
-        let slot = match place {
+        match place {
             Entry::Occupied(slot) => {
                 if let Some(known) = self.slots.get_mut(*slot.get()) {
                     *known = stored;
                 }
-                *slot.get()
             }
             Entry::Vacant(place) => {
                 if let Some(ordered) = self.ordered.get_mut() {
                     ordered.insert(stored.session.client.clone());
                 }
                 self.len += 1;
-                *place.insert(self.slots.insert(stored)).get()
+                place.insert(self.slots.insert(stored));
             }
-        };
-        self.forget_copy(slot);
+        }
     }
 
     pub(super) fn remove(&mut self, client: &str) -> Option<Stored> {
@@ -243,7 +215,6 @@ impl SessionTable {
         {
             index.remove(&key);
         }
-        self.forget_copy(slot);
         self.slots.remove(slot)
     }
 
@@ -348,7 +319,6 @@ impl SessionTable {
 
     /// Visits all sessions in arbitrary order, which must not affect the replicated state.
     pub(super) fn for_each_mut(&mut self, mut visit: impl FnMut(&mut StoredSession)) {
-        self.copies.take();
         for Stored { session, .. } in self.slots.values_mut() {
             visit(session);
             session.queue.free_if_unused();

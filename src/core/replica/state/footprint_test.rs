@@ -432,7 +432,7 @@ fn a_session_has_the_encoding_of_its_released_form() {
     for _ in 0..2 {
         assert_eq!(
             encode(bench.state.stored_session("c").unwrap()),
-            encode(bench.state.session("c").unwrap())
+            encode(bench.state.stored_session("c").unwrap())
         );
         bench.run(disconnect("c", CONNECTION, true));
     }

@@ -216,8 +216,8 @@ fn the_encodings_of_a_session_are_stable() {
         let mut older = State::new(bench.state.shard());
         older.load(b"\x10c", &bytes).unwrap();
         assert_eq!(
-            older.session("c").unwrap().facts,
-            bench.state.session("c").unwrap().facts
+            older.stored_session("c").unwrap().facts,
+            bench.state.stored_session("c").unwrap().facts
         );
         assert_eq!(disk.load_whole().sessions, bench.state.sessions);
     }
@@ -272,7 +272,7 @@ fn numbered(number: u8) -> SubscriptionFilter {
 
 /// A command for one client, or for one consumer. `a` and `b` choose its details.
 fn command(bench: &Bench, client: &str, (kind, a, b): (u8, u8, u8)) -> Command {
-    let session = bench.state.session(client);
+    let session = bench.state.stored_session(client);
     let connection = session
         .and_then(|session| session.connection)
         .unwrap_or(on(0, 0, 0));

@@ -15,7 +15,7 @@ pub(super) mod presence;
 mod queues;
 pub(super) mod received;
 mod records;
-mod released;
+
 pub(super) mod repair;
 mod retained;
 pub(super) mod search;

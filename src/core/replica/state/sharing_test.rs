@@ -219,7 +219,7 @@ fn large_properties_are_stored_once_at_cluster_version_5() {
     assert!(disk_bytes(&disk) < 2 * message.size_bytes());
     let restarted = disk.load(0);
     assert_eq!(
-        restarted.session("c7").unwrap().queue.bytes(),
+        restarted.stored_session("c7").unwrap().queue.bytes(),
         message.size_bytes() as u64
     );
     let one = fetched(&restarted, 0);

@@ -124,7 +124,7 @@ fn a_small_receive_maximum_limits_the_messages_that_may_be_in_flight() {
     let mut copy = Bench::new();
     copy.resume(&bench);
     for bench in [&mut bench, &mut copy] {
-        assert_eq!(bench.state.session("c").unwrap().window(), 2);
+        assert_eq!(bench.state.stored_session("c").unwrap().window(), 2);
         assert_eq!(outbox_of(&bench.enqueue("c", &message("g"))), ["drop d"]);
     }
     // Its node dies: no more than two can have been sent.
@@ -132,7 +132,10 @@ fn a_small_receive_maximum_limits_the_messages_that_may_be_in_flight() {
         node: FIRST.node,
         incarnation: FIRST.incarnation,
     });
-    assert_eq!(bench.state.session("c").unwrap().queue_head.sent_seq, 2);
+    assert_eq!(
+        bench.state.stored_session("c").unwrap().queue_head.sent_seq,
+        2
+    );
     // The client reconnects with the default send window.
     let second = ConnectionRef {
         incarnation: 2,
@@ -146,9 +149,12 @@ fn a_small_receive_maximum_limits_the_messages_that_may_be_in_flight() {
         },
         65_535,
     ));
-    assert_eq!(bench.state.session("c").unwrap().window(), IN_FLIGHT_MAX);
     assert_eq!(
-        bench.reloaded().session("c").unwrap().window(),
+        bench.state.stored_session("c").unwrap().window(),
+        IN_FLIGHT_MAX
+    );
+    assert_eq!(
+        bench.reloaded().stored_session("c").unwrap().window(),
         IN_FLIGHT_MAX
     );
 }
@@ -178,7 +184,15 @@ fn messages_of_retained_origin_are_counted_apart() {
     assert_eq!(enqueue("a", &to_session("c")), [""; 0]);
     assert_eq!(enqueue("b", &to_session("c")), ["drop a"]);
     assert_eq!(bench.queued_seqs("c"), [1, 2, 4]);
-    assert_eq!(bench.state.session("c").unwrap().queue.retained_count, 2);
+    assert_eq!(
+        bench
+            .state
+            .stored_session("c")
+            .unwrap()
+            .queue
+            .retained_count,
+        2
+    );
 }
 
 #[test]
@@ -952,13 +966,16 @@ fn a_large_window_is_shielded_and_resent() {
             outbox_of(&bench.enqueue("c", &message("new"))),
             [format!("drop {window}")]
         );
-        assert_eq!(bench.reloaded().session("c").unwrap().window(), window);
+        assert_eq!(
+            bench.reloaded().stored_session("c").unwrap().window(),
+            window
+        );
         bench.run(Command::NodeDown {
             node: FIRST.node,
             incarnation: FIRST.incarnation,
         });
         assert_eq!(
-            bench.state.session("c").unwrap().queue_head.sent_seq,
+            bench.state.stored_session("c").unwrap().queue_head.sent_seq,
             window as u64
         );
     }

@@ -56,7 +56,7 @@ fn an_abandoned_session_is_kept_if_its_client_has_connected_since() {
     bench.run(remove(2).into());
     bench.run(disconnect("c", on(1, 1, 1), false));
     bench.run(remove(1).into());
-    assert!(bench.state.session("c").is_some());
+    assert!(bench.state.stored_session("c").is_some());
     bench.run(remove(2).into());
     assert_eq!(
         removals(&mut bench),

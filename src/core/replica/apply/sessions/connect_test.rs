@@ -395,7 +395,7 @@ fn disconnect_may_change_the_expiry_but_not_prolong_a_volatile_session() {
         assert_eq!(
             bench
                 .state
-                .session("c")
+                .stored_session("c")
                 .and_then(|session| session.expires_at_ms),
             expires_at_ms
         );
@@ -445,7 +445,10 @@ fn possibly_sent_messages_count_as_sent_without_a_disconnect_report() {
         node: 1,
         incarnation: 1,
     });
-    assert_eq!(bench.state.session("c").unwrap().queue_head.sent_seq, 50);
+    assert_eq!(
+        bench.state.stored_session("c").unwrap().queue_head.sent_seq,
+        50
+    );
     // A `Disconnect` gives the exact `sent_seq`, capped at the last entry.
     bench.connect(connect("c", SECOND));
     let report = |sent_seq| Command::Disconnect {
@@ -458,10 +461,16 @@ fn possibly_sent_messages_count_as_sent_without_a_disconnect_report() {
         sent_seq,
     };
     bench.run(report(55));
-    assert_eq!(bench.state.session("c").unwrap().queue_head.sent_seq, 55);
+    assert_eq!(
+        bench.state.stored_session("c").unwrap().queue_head.sent_seq,
+        55
+    );
     bench.connect(connect("c", SECOND));
     bench.run(report(1000));
-    assert_eq!(bench.state.session("c").unwrap().queue_head.sent_seq, 60);
+    assert_eq!(
+        bench.state.stored_session("c").unwrap().queue_head.sent_seq,
+        60
+    );
 }
 
 #[test]
@@ -522,7 +531,7 @@ fn an_operator_ends_connections_and_sessions() {
         });
         assert_eq!(names(&events), expected_events);
         assert_eq!(outbox_of(&events), expected_outbox);
-        assert_eq!(bench.state.session("c").is_some(), !remove);
+        assert_eq!(bench.state.stored_session("c").is_some(), !remove);
     }
     assert_eq!(
         Bench::new().run(Command::Kick {
@@ -673,7 +682,7 @@ fn a_resumed_session_keeps_queue_and_identifiers_and_takes_new_limits() {
         connected.received_packet_ids,
         [1, 3].map(|id| PacketId::new(id).unwrap())
     );
-    let session = bench.state.session("c").unwrap();
+    let session = bench.state.stored_session("c").unwrap();
     assert_eq!(
         (session.queue_head.limit, session.queue_head.discard_oldest),
         (1, true)
@@ -698,7 +707,10 @@ fn a_connection_without_a_takeover_flush_is_not_taken_over() {
             (Outcome::Occupied(FIRST), Vec::new())
         );
     }
-    assert_eq!(bench.state.session("c").unwrap().connection, Some(FIRST));
+    assert_eq!(
+        bench.state.stored_session("c").unwrap().connection,
+        Some(FIRST)
+    );
     assert_matches!(
         bench.connect(settled(SECOND, Some(FIRST))).0,
         Outcome::Connected(_)
@@ -772,7 +784,10 @@ fn a_connection_whose_node_did_not_answer_is_reported_as_lost_and_not_as_taken_o
             incarnation: 1,
         });
         assert_eq!(outbox_of(&events), [""; 0]);
-        assert_eq!(bench.state.session("c").unwrap().connection, Some(SECOND));
+        assert_eq!(
+            bench.state.stored_session("c").unwrap().connection,
+            Some(SECOND)
+        );
     }
     let mut bench = Bench::new();
     bench.connect(connect("c", FIRST));

@@ -114,7 +114,7 @@ fn the_deadlines_of_an_interrupted_session_restart_once() {
             restarted_ms
         );
         bench.pass(99_999);
-        assert_eq!(bench.state.session("c").unwrap().will, None);
+        assert_eq!(bench.state.stored_session("c").unwrap().will, None);
         bench.run(Extension::RestartDeadlines.into());
         bench.pass(1);
         assert_eq!(bench.state.session_count(), 0);

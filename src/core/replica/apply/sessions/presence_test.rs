@@ -459,7 +459,7 @@ proptest! {
                 Some(Step::Disconnect(client)) => {
                     if let Some(connection) = bench
                         .state
-                        .session(&client.to_string())
+                        .stored_session(&client.to_string())
                         .and_then(|session| session.connection)
                     {
                         bench.run(disconnect(&client.to_string(), connection, false));
@@ -497,7 +497,7 @@ proptest! {
             }
         }
         table.retain(|_, presence| presence.status != Status::Ended);
-        let sessions = bench.state.sessions().filter(|session| {
+        let sessions = bench.state.stored_sessions().filter(|session| {
             client
                 .as_ref()
                 .is_none_or(|client| *client == session.client)

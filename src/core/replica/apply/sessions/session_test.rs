@@ -53,7 +53,7 @@ fn a_wide_window_protects_its_entries_until_it_is_narrowed() {
         bench.run(set_window(2, 10).into()).0,
         Outcome::Refused(ReasonCode::SessionTakenOver)
     );
-    assert_eq!(bench.reloaded().session("c").unwrap().window(), 100);
+    assert_eq!(bench.reloaded().stored_session("c").unwrap().window(), 100);
     for _ in 0..201 {
         bench.enqueue("c", &message("t"));
     }
@@ -72,7 +72,7 @@ fn a_wide_window_counts_as_sent_and_ends_with_its_connection() {
         bench.enqueue("c", &message("t"));
     }
     bench.connect(persistent("c", 2));
-    let session = bench.state.session("c").unwrap();
+    let session = bench.state.stored_session("c").unwrap();
     assert_eq!((session.queue_head.sent_seq, session.window()), (100, 50));
 }
 
