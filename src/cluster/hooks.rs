@@ -3,7 +3,7 @@
 use crate::protocol::peer_message::PeerMessage;
 use crate::replica::access::AccessChanges;
 use crate::replica::event::Event;
-use crate::replica::{NodeId, QueueEvent, ShardId, State, StoredLimits};
+use crate::replica::{NodeId, ShardId, State, StoredLimits};
 
 /// Called from the cluster's threads. Methods must return quickly and never block on a client.
 pub trait Hooks: Send + Sync + 'static {
@@ -16,9 +16,6 @@ pub trait Hooks: Send + Sync + 'static {
     /// true if this node leads the shard. Local submissions complete after this returns, so routing
     /// is up to date when a CONNACK or SUBACK is sent.
     fn applied(&self, shard: ShardId, events: &[Event], leads: bool);
-    /// The other events of applied entries, in log order. It precedes `applied` for the same
-    /// entries.
-    fn queues_changed(&self, _shard: ShardId, _events: &[QueueEvent]) {}
     /// Applied entries have changed the access table. Peers learn that this node has applied them
     /// after this returns.
     fn access_changed(&self, _changes: &AccessChanges) {}

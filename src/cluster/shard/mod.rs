@@ -22,7 +22,7 @@ use crate::env::clock::monotonic_ms;
 use crate::hooks::Hooks;
 use crate::raft::Payload;
 use crate::raft::state_machine::Machine;
-use crate::replica::event::{Applied, Event, QueueEvent};
+use crate::replica::event::{Applied, Event};
 use crate::replica::footprint::Footprint;
 use crate::replica::{
     Batch, Command, ConnectionRef, Incarnation, NodeId, Position, Proposal, ShardId, State,
@@ -98,7 +98,6 @@ pub struct Shard {
 #[derive(Default)]
 struct Unpublished {
     applied: Applied,
-    queue_events: Vec<QueueEvent>,
     /// The index of the last such entry.
     index: u64,
     /// Peers that wait for this node to apply these entries before they acknowledge them to
@@ -395,10 +394,10 @@ impl Machine for Shard {
             self.message_ms.store(monotonic_ms(), Ordering::Relaxed);
         }
         let presence_bytes = self.hooks.presence_bytes();
-        let (mut applied, mut queue_events) = {
+        let mut applied = {
             let mut state = self.state.write();
             state.keep_presence(presence_bytes);
-            (state.apply(index, proposal), state.take_queue_events())
+            state.apply(index, proposal)
         };
         if self.disk.store.refers_to_log() {
             self.disk.applied.lock().push(index, proposal);
@@ -410,9 +409,7 @@ impl Machine for Shard {
             .fetch_add(changes, Ordering::Relaxed);
         self.clock.follow(proposal.at_ms);
         time::shift_events(&mut applied.events, self.clock.skew_ms().saturating_neg());
-        time::shift_queue_events(&mut queue_events, || self.clock.skew_ms().saturating_neg());
         let mut unpublished = self.unpublished.lock();
-        append(&mut unpublished.queue_events, queue_events);
         append(&mut unpublished.applied.answers, applied.answers);
         append(&mut unpublished.applied.events, applied.events);
         unpublished.index = index;
@@ -488,14 +485,10 @@ impl Machine for Shard {
         }
         let Unpublished {
             applied: Applied { answers, events },
-            queue_events,
             index,
             origins,
             connect_index,
         } = std::mem::take(&mut *self.unpublished.lock());
-        if !queue_events.is_empty() {
-            self.hooks.queues_changed(self.id, &queue_events);
-        }
         if !events.is_empty() {
             self.hooks.applied(self.id, &events, self.leads());
             self.hooks.applied_through(index, &events);

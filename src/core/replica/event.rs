@@ -135,13 +135,8 @@ pub enum Event {
         position: Position,
         event: Arc<OutboxEvent>,
     },
-}
-
-/// What every node observes besides `Event`, which is released and cannot gain a variant.
-#[derive(Debug, Clone, PartialEq)]
-pub enum QueueEvent {
-    /// The submitter of the command counts the removal, as for `Event::Unheard`. `index` is that of
-    /// the log entry.
+    /// A queue has lost messages. The submitter of the command counts them, as for `Unheard`.
+    /// `index` is that of the log entry.
     Removed {
         removal: Removal,
         index: u64,
@@ -156,7 +151,10 @@ pub enum QueueEvent {
     },
     /// A shared subscription has begun or ceased to wait for members whose sessions belong to this
     /// shard.
-    Waiting { group: GroupId, is_waiting: bool },
+    Waiting {
+        group: GroupId,
+        is_waiting: bool,
+    },
     /// A Will waits for its check.
     WillDue,
 }

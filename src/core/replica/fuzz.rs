@@ -263,7 +263,11 @@ impl World {
                 | Event::GroupQueued { .. }
                 | Event::GroupDeclared { .. }
                 | Event::GroupRemoved { .. }
-                | Event::Unheard { .. } => {}
+                | Event::Unheard { .. }
+                | Event::Removed { .. }
+                | Event::Retained { .. }
+                | Event::Waiting { .. }
+                | Event::WillDue => {}
             }
         }
     }

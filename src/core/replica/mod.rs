@@ -45,13 +45,14 @@ mod testing;
 pub mod time;
 
 pub use apply::ExpiryBatch;
-pub use command::{Batch, Command, ConnectCommand, Proposal, Target};
-pub use command::{CommandOption, Extension, Identity, RoutingOptions, Subject};
-pub use event::QueueEvent;
+pub use command::{
+    Batch, Command, CommandOption, ConnectCommand, Extension, Identity, Proposal, RoutingOptions,
+    Subject, Target,
+};
+
 pub use event::{Event, OutboxEvent, Outcome, Position};
 pub use ids::{ConnectionRef, Incarnation, NodeId, ShardId};
-pub use message::CONTENT_OMITTED;
-pub use message::marked_without_content;
+pub use message::{CONTENT_OMITTED, marked_without_content};
 pub use payloads::StoredPayload;
 pub use queues::{Fetch, Found, IN_FLIGHT_MAX, QueueRead, StoredLimits};
 pub use records::{NewRecord, PayloadDigest, PayloadSpan, QueueOwner};

@@ -157,6 +157,8 @@ pub(super) struct Bench {
     pub state: State,
     pub now_ms: u64,
     pub index: u64,
+    /// The `Removed` and `Waiting` events of the last entry.
+    pub removals_and_waits: Vec<Event>,
     seqs: BTreeMap<(NodeId, Incarnation), u64>,
 }
 
@@ -166,6 +168,7 @@ impl Bench {
             state: State::new(ShardId(0)),
             now_ms: 1_000_000,
             index: 0,
+            removals_and_waits: Vec::new(),
             seqs: BTreeMap::new(),
         }
     }
@@ -209,13 +212,12 @@ impl Bench {
 
     pub(super) fn apply_batches(&mut self, batches: Vec<Batch>) -> Applied {
         self.index += 1;
-        self.state.apply(
-            self.index,
-            &Proposal {
-                at_ms: self.now_ms,
-                batches,
-            },
-        )
+        let at_ms = self.now_ms;
+        let applied = self.state.apply(self.index, &Proposal { at_ms, batches });
+        let is_kept =
+            |event: &&Event| matches!(event, Event::Removed { .. } | Event::Waiting { .. });
+        self.removals_and_waits = applied.events.iter().filter(is_kept).cloned().collect();
+        applied
     }
 
     /// Advances the time and handles everything that is due.
@@ -420,7 +422,11 @@ fn outbox_event(event: &Event) -> Option<&OutboxEvent> {
         | Event::GroupQueued { .. }
         | Event::GroupDeclared { .. }
         | Event::GroupRemoved { .. }
-        | Event::Unheard { .. } => None,
+        | Event::Unheard { .. }
+        | Event::Removed { .. }
+        | Event::Retained { .. }
+        | Event::Waiting { .. }
+        | Event::WillDue => None,
     }
 }
 

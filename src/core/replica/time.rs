@@ -9,7 +9,7 @@
 use std::sync::Arc;
 
 use super::command::Command;
-use super::event::{Event, QueueEvent};
+use super::event::Event;
 use super::large_payload::messages_mut;
 use super::message::shift;
 use super::outbox::{OutboxEvent, message_of_event_mut};
@@ -54,6 +54,7 @@ pub fn shift_events(events: &mut [Event], by_ms: i64) {
                 *at_ms = shift(*at_ms, by_ms);
             }
             Event::Unheard { lifecycle, .. } => lifecycle.at_ms = shift(lifecycle.at_ms, by_ms),
+            Event::Removed { removal, .. } => removal.at_ms = shift(removal.at_ms, by_ms),
             Event::Outbox { event, .. } => *event = shifted_event(event, by_ms),
             Event::Disconnected { .. }
             | Event::Close { .. }
@@ -63,16 +64,10 @@ pub fn shift_events(events: &mut [Event], by_ms: i64) {
             | Event::Queued { .. }
             | Event::GroupQueued { .. }
             | Event::GroupRemoved { .. }
-            | Event::GroupDeclared { .. } => {}
-        }
-    }
-}
-
-/// Like `shift_events`.
-pub fn shift_queue_events(events: &mut [QueueEvent], by_ms: impl Fn() -> i64) {
-    for event in events {
-        if let QueueEvent::Removed { removal, .. } = event {
-            removal.at_ms = shift(removal.at_ms, by_ms());
+            | Event::GroupDeclared { .. }
+            | Event::Retained { .. }
+            | Event::Waiting { .. }
+            | Event::WillDue => {}
         }
     }
 }

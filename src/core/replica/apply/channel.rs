@@ -22,7 +22,7 @@ impl State {
     /// Counts the messages that a purge or the deletion of a queue removes.
     pub(super) fn apply_channel(
         &mut self,
-        scope: &Scope,
+        scope: &mut Scope,
         command: &ChannelCommand,
     ) -> ChannelOutcome {
         let deleted = if let ChannelCommand::Delete { key } = command {

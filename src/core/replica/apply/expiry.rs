@@ -127,7 +127,7 @@ impl State {
                 DueKey::Session(client) => {
                     self.remove_session(scope, &client, RemovalReason::SessionExpired)
                 }
-                DueKey::Waiting(group, cause) => self.end_wait(&group, cause),
+                DueKey::Waiting(group, cause) => self.end_wait(scope, &group, cause),
                 DueKey::Queue(owner) => self.expire_queued(scope, owner, is_heard),
                 DueKey::Retained(topic) => {
                     self.retained.remove(&topic, &mut self.due, &mut self.dirty)

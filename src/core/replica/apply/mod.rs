@@ -57,7 +57,6 @@ impl State {
         self.head.last_at_ms = now_ms;
         self.dirty.mark(RecordKey::Head);
         self.begin_presence(index, now_ms);
-        self.queue_events.clear();
         let mut scope = Scope::new(index, now_ms);
         scope.out.answers.reserve(
             proposal

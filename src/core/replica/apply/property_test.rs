@@ -694,7 +694,11 @@ impl Watcher {
                 | Event::Unsubscribed { .. }
                 | Event::GroupQueued { .. }
                 | Event::GroupDeclared { .. }
-                | Event::GroupRemoved { .. } => {}
+                | Event::GroupRemoved { .. }
+                | Event::Removed { .. }
+                | Event::Retained { .. }
+                | Event::Waiting { .. }
+                | Event::WillDue => {}
                 Event::Unheard { lifecycle, .. } => self.lifecycle(lifecycle),
             }
         }

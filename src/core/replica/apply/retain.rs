@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use super::scope::Scope;
 use crate::mqtt::{Message, ReasonCode};
-use crate::replica::event::{Outcome, QueueEvent};
+use crate::replica::event::{Event, Outcome};
 use crate::replica::ids::ConnectionRef;
 use crate::replica::retained::Claim;
 use crate::replica::state::State;
 
 impl State {
-    pub(super) fn retain(&mut self, scope: &Scope, message: &Arc<Message>) -> Outcome {
+    pub(super) fn retain(&mut self, scope: &mut Scope, message: &Arc<Message>) -> Outcome {
         let node = (scope.origin.0, scope.origin.1);
         if message
             .publisher()
@@ -23,7 +23,7 @@ impl State {
         Outcome::Done
     }
 
-    pub(super) fn store_retained(&mut self, scope: &Scope, message: &Arc<Message>) {
+    pub(super) fn store_retained(&mut self, scope: &mut Scope, message: &Arc<Message>) {
         let former = self.retained.retain(
             scope.now_ms,
             message,
@@ -32,7 +32,7 @@ impl State {
             &mut self.dirty,
         );
         self.retained.changed_index = scope.index;
-        self.queue_events.push(QueueEvent::Retained {
+        scope.emit(Event::Retained {
             message: Arc::clone(message),
             former,
             index: scope.index,

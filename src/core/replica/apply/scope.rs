@@ -41,6 +41,7 @@ pub(super) struct Scope {
     pub reported: Reported,
     queued: HashSet<ByteString, RandomState>,
     queued_groups: BTreeSet<GroupId>,
+    has_due_will: bool,
 }
 
 /// The queued messages that one log entry has reported.
@@ -69,6 +70,7 @@ impl Scope {
             reported: Reported::default(),
             queued: HashSet::default(),
             queued_groups: BTreeSet::new(),
+            has_due_will: false,
         }
     }
 
@@ -144,6 +146,12 @@ impl Scope {
             self.emit(Event::GroupQueued {
                 group: group.clone(),
             });
+        }
+    }
+
+    pub(super) fn emit_will_due(&mut self) {
+        if !std::mem::replace(&mut self.has_due_will, true) {
+            self.emit(Event::WillDue);
         }
     }
 

@@ -29,7 +29,7 @@ pub(crate) struct RetainedStore {
     pub copies: Copies,
     /// A message counts for the tenant that published it.
     pub tenants: UsageByTenant,
-    /// The log index of the last `QueueEvent::Retained` since this replica was loaded. See also
+    /// The log index of the last `Event::Retained` since this replica was loaded. See also
     /// `State::count_retained_change_after`.
     pub changed_index: u64,
     /// The memory of `tree`.

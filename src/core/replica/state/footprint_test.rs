@@ -408,7 +408,6 @@ fn stored_filters_and_retained_messages_keep_no_packet_in_memory() {
     let mut message = made_of(&packet, 1);
     Arc::make_mut(&mut message).message_expiry_interval = Some(u32::MAX);
     bench.run(Command::Retain { message });
-    bench.state.take_queue_events();
     Disk::default().write(&mut bench.state);
     assert_eq!(
         (

@@ -48,7 +48,6 @@ use crate::mqtt::{GroupId, Message};
 use crate::replica::access::{AccessChanges, AccessTable};
 use crate::replica::channel::{ChannelTable, ChannelUpdate};
 use crate::replica::due::DueTimes;
-use crate::replica::event::QueueEvent;
 use crate::replica::ids::{Incarnation, NodeId, ShardId, limit_factor};
 use crate::replica::message::{shift, shifted};
 use crate::replica::outbox::{Outbox, OutboxEvent};
@@ -108,8 +107,6 @@ pub struct State {
     is_writing: bool,
     /// Sessions whose connections ended since the last `written`.
     pub(super) disconnected: Vec<ByteString>,
-    /// Those of the last log entry.
-    pub(super) queue_events: Vec<QueueEvent>,
     /// A backup was restored since the last `take_changes`.
     pub(super) has_restored: bool,
     failure: OnceLock<ReadError>,
@@ -175,7 +172,6 @@ impl State {
             just_written: Vec::new(),
             is_writing: false,
             disconnected: Vec::new(),
-            queue_events: Vec::new(),
             has_restored: false,
             failure: OnceLock::new(),
             lost_at_load: Vec::new(),
@@ -366,11 +362,6 @@ impl State {
         (self.rules.version, self.rules.grace_s)
     }
 
-    /// The rest of the last `apply`'s output.
-    pub fn take_queue_events(&mut self) -> Vec<QueueEvent> {
-        std::mem::take(&mut self.queue_events)
-    }
-
     /// Retained messages of this shard whose topic matches `filter`, none expired at `now_ms`.
     pub fn retained_matching(&self, filter: &str, now_ms: u64) -> Vec<Arc<Message>> {
         let now_ms = shift(now_ms, self.local_skew_ms());
@@ -388,7 +379,7 @@ impl State {
         (!message.is_expired(now_ms)).then_some(message)
     }
 
-    /// The log index of the last `QueueEvent::Retained`, or 0 if this replica has emitted none.
+    /// The log index of the last `Event::Retained`, or 0 if this replica has emitted none.
     pub fn retained_changed_index(&self) -> u64 {
         self.retained.changed_index
     }

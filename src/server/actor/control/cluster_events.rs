@@ -15,7 +15,7 @@ use crate::cluster::{Hooks, PeerMessage};
 use crate::mqtt::{QoS, ReasonCode};
 use crate::replica::access::{self, AccessChanges};
 use crate::replica::{
-    ConnectionRef, Event, NodeId, QueueEvent, ShardId, State, StoredLimits, Subject, consumer,
+    ConnectionRef, Event, NodeId, ShardId, State, StoredLimits, Subject, consumer,
 };
 use crate::routing::RouteState;
 use crate::signal::removal::{Removal, RemovalReason};
@@ -113,6 +113,7 @@ impl Hooks for NodeHooks {
     }
 
     fn applied(&self, shard: ShardId, events: &[Event], leads: bool) {
+        self.early_events(shard, events);
         let mut outbox = None;
         for event in events {
             if let Event::Outbox { position, .. } = event {
@@ -135,46 +136,6 @@ impl Hooks for NodeHooks {
             for consumer in self.0.outbox_consumers() {
                 consumer.post(ConsumerItem::Look);
             }
-        }
-    }
-
-    fn queues_changed(&self, shard: ShardId, events: &[QueueEvent]) {
-        let mut retained_index = None;
-        for event in events {
-            if let QueueEvent::Removed {
-                removal,
-                index,
-                node,
-                incarnation,
-            } = event
-            {
-                let is_counted_here = self.0.is_local((*node, *incarnation, 0));
-                self.0.report_removal(
-                    removal,
-                    Seen {
-                        entry: Some((shard, *index)),
-                        is_counted_here,
-                    },
-                );
-            } else if matches!(event, QueueEvent::WillDue) {
-                if let Some(consumer) = self.0.outbox_consumers().get(usize::from(shard.0)) {
-                    consumer.post(ConsumerItem::Look);
-                }
-            } else if let QueueEvent::Waiting { group, is_waiting } = event {
-                self.0.routing.set_waiting(group, shard.0, *is_waiting);
-                self.0.groups.notify(std::slice::from_ref(group));
-            } else if let QueueEvent::Retained {
-                message,
-                former,
-                index,
-            } = event
-            {
-                self.0.report_retained(message, former.as_deref());
-                retained_index = Some(*index);
-            }
-        }
-        if let Some(index) = retained_index {
-            self.0.retained_changes.set_reported(shard, index);
         }
     }
 
@@ -284,6 +245,48 @@ impl Hooks for NodeHooks {
 }
 
 impl NodeHooks {
+    /// Handles the events that must precede all others of the same entries: a dispatcher has to know
+    /// of a wait before it learns that its last member has left.
+    fn early_events(&self, shard: ShardId, events: &[Event]) {
+        let mut retained_index = None;
+        for event in events {
+            if let Event::Removed {
+                removal,
+                index,
+                node,
+                incarnation,
+            } = event
+            {
+                let is_counted_here = self.0.is_local((*node, *incarnation, 0));
+                self.0.report_removal(
+                    removal,
+                    Seen {
+                        entry: Some((shard, *index)),
+                        is_counted_here,
+                    },
+                );
+            } else if matches!(event, Event::WillDue) {
+                if let Some(consumer) = self.0.outbox_consumers().get(usize::from(shard.0)) {
+                    consumer.post(ConsumerItem::Look);
+                }
+            } else if let Event::Waiting { group, is_waiting } = event {
+                self.0.routing.set_waiting(group, shard.0, *is_waiting);
+                self.0.groups.notify(std::slice::from_ref(group));
+            } else if let Event::Retained {
+                message,
+                former,
+                index,
+            } = event
+            {
+                self.0.report_retained(message, former.as_deref());
+                retained_index = Some(*index);
+            }
+        }
+        if let Some(index) = retained_index {
+            self.0.retained_changes.set_reported(shard, index);
+        }
+    }
+
     fn event(&self, shard: ShardId, event: &Event, leads: bool) {
         let node = &self.0;
         match event {
@@ -393,7 +396,12 @@ impl NodeHooks {
                     node.groups.ensure(node, group).post(GroupItem::Look);
                 }
             }
-            Event::Unheard { .. } => {} // see `applied`
+            // See `applied`.
+            Event::Unheard { .. }
+            | Event::Removed { .. }
+            | Event::Retained { .. }
+            | Event::Waiting { .. }
+            | Event::WillDue => {}
             Event::Outbox { position, event } => {
                 earlier_wills::on_outbox_event(node, shard, *position, event)
             }

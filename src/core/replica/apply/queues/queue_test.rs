@@ -330,7 +330,7 @@ fn a_removed_session_does_not_report_its_queue() {
     bench.enqueue("c", &message("u"));
     let events = bench.pass(100_000);
     assert!(
-        matches!(&events[..], [Event::SessionRemoved { client, expired_at_ms: Some(_) }] if client == "c"),
+        matches!(&events[..], [Event::Removed { .. }, Event::SessionRemoved { client, expired_at_ms: Some(_) }] if client == "c"),
         "{events:?}"
     );
     assert_eq!(bench.pass(1_000_000), []);
@@ -405,7 +405,7 @@ fn a_shared_subscription_has_one_queue() {
         "something was queued since"
     );
     let (_, events) = bench.run(remove(next_seq));
-    assert_eq!(events, [Event::GroupRemoved { group: id.clone() }]);
+    assert_matches!(&events[..], [Event::Removed { .. }, Event::GroupRemoved { group }] if *group == id);
     assert_eq!(bench.run(remove(next_seq)).1, []);
     assert_eq!(
         (bench.state.queued_count(), bench.state.group(&id)),
@@ -763,7 +763,7 @@ fn a_part_of_an_outbox_is_taken_once() {
         (bench.state.queued_count(), bench.state.retained_count()),
         (1, 1)
     );
-    assert_eq!(bench.run(take(at(5), at(9))).1.len(), 2);
+    assert_eq!(bench.run(take(at(5), at(9))).1.len(), 3);
     assert_eq!(bench.state.taken(source), at(9));
     assert_eq!(bench.state.taken(ShardId(4)), Position::default());
 }
@@ -808,9 +808,10 @@ fn a_topic_has_one_retained_message() {
     let mut bench = Bench::new();
     let now_ms = bench.now_ms;
     let mut retain = |message: Arc<Message>| bench.run(Command::Retain { message });
-    assert_eq!(
-        retain(expiring("t", Some(5), now_ms)),
-        (Outcome::Done, Vec::new())
+    let (outcome, events) = retain(expiring("t", Some(5), now_ms));
+    assert_matches!(
+        (outcome, &events[..]),
+        (Outcome::Done, [Event::Retained { former: None, .. }])
     );
     retain(expiring("t", Some(8), now_ms));
     retain(message("u"));

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::fault_injection::{QueueFault, is_queue_fault};
 use crate::mqtt::{GroupId, QoS};
 use crate::replica::apply::scope::Scope;
-use crate::replica::event::QueueEvent;
+use crate::replica::event::Event;
 use crate::replica::outbox::OutboxEvent;
 use crate::replica::queues::{Queue, QueueStep, Slot};
 use crate::replica::records::{QueueOwner, WaitCause};
@@ -40,7 +40,7 @@ impl State {
     /// Counts a message for each item of `messages`.
     pub(in crate::replica::apply) fn count_removed(
         &mut self,
-        scope: &Scope,
+        scope: &mut Scope,
         messages: impl IntoIterator<Item = QoS>,
         receiver: impl FnOnce() -> Receiver,
         reason: RemovalReason,
@@ -48,7 +48,7 @@ impl State {
         let removal = Removal::of(messages, receiver, reason, scope.now_ms);
         if let Some(removal) = removal.filter(|_| !is_queue_fault(QueueFault::NotCounted(reason))) {
             let (node, incarnation, _) = scope.origin;
-            self.queue_events.push(QueueEvent::Removed {
+            scope.emit(Event::Removed {
                 removal,
                 index: scope.index,
                 node,
@@ -60,7 +60,7 @@ impl State {
     /// The receiver of an entry without a message has already sent its PUBREC.
     fn count_slots<'a>(
         &mut self,
-        scope: &Scope,
+        scope: &mut Scope,
         owner: &QueueOwner,
         slots: impl IntoIterator<Item = &'a Slot>,
         reason: RemovalReason,
@@ -75,7 +75,7 @@ impl State {
     /// Forgets and counts all entries of a queue whose owner was removed.
     pub(in crate::replica::apply) fn remove_queue(
         &mut self,
-        scope: &Scope,
+        scope: &mut Scope,
         owner: &QueueOwner,
         queue: &Queue,
         reason: RemovalReason,
@@ -94,7 +94,7 @@ impl State {
     /// Removes and counts those of `seqs` that a queue has, without reading them, and returns them.
     fn remove_entries(
         &mut self,
-        scope: &Scope,
+        scope: &mut Scope,
         owner: &QueueOwner,
         seqs: &[u64],
         reason: RemovalReason,
@@ -127,7 +127,7 @@ impl State {
 
     pub(in crate::replica::apply) fn purge(
         &mut self,
-        scope: &Scope,
+        scope: &mut Scope,
         owner: &QueueOwner,
         seqs: &[u64],
     ) {

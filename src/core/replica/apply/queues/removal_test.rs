@@ -9,7 +9,7 @@ use crate::replica::records::{RecordKey, WaitCause, encode};
 use crate::replica::testing::{
     Bench, Disk, connect, disconnect, group, message, on, outbox_of, subscription, to_session,
 };
-use crate::replica::{Command, ConnectCommand, Event, Extension, QueueEvent, QueueOwner, Target};
+use crate::replica::{Command, ConnectCommand, Event, Extension, QueueOwner, Target};
 use crate::signal::namespace::Annotation;
 use crate::signal::removal::RemovalReason;
 use crate::signal::{Initiator, Receiver};
@@ -27,16 +27,15 @@ fn to_workers() -> Target {
 }
 
 fn removals(bench: &mut Bench) -> Vec<(Receiver, RemovalReason, u64)> {
-    let removal = |event| match event {
-        QueueEvent::Removed { removal, .. } => {
-            Some((removal.receiver, removal.reason, removal.messages))
-        }
-        QueueEvent::Retained { .. } | QueueEvent::Waiting { .. } | QueueEvent::WillDue => None,
+    let removal = |event| {
+        let Event::Removed { removal, .. } = event else {
+            return None;
+        };
+        Some((removal.receiver, removal.reason, removal.messages))
     };
     bench
-        .state
-        .take_queue_events()
-        .into_iter()
+        .removals_and_waits
+        .drain(..)
         .filter_map(removal)
         .collect()
 }
@@ -191,7 +190,10 @@ fn damaged_entries_are_removed_in_any_state_without_a_read() {
         assert!(
             matches!(
                 events[..],
-                [Event::Queued { .. } | Event::GroupQueued { .. }]
+                [
+                    Event::Removed { .. },
+                    Event::Queued { .. } | Event::GroupQueued { .. }
+                ]
             ),
             "{events:?}"
         );
@@ -454,15 +456,11 @@ fn in_version_8_a_group_waits_only_if_a_node_ended_the_connection() {
     for (command, waits) in cases {
         let mut bench = with_worker(Some(60), QoS::AtLeastOnce);
         bench.run(command.clone());
-        let expected = waits.then(|| QueueEvent::Waiting {
+        let expected = waits.then(|| Event::Waiting {
             group: workers(),
             is_waiting: true,
         });
-        assert_eq!(
-            bench.state.take_queue_events(),
-            expected.as_slice(),
-            "{command:?}"
-        );
+        assert_eq!(bench.removals_and_waits, expected.as_slice(), "{command:?}");
     }
     for (wait_s, qos) in [
         (None, QoS::AtLeastOnce),
@@ -490,8 +488,8 @@ fn a_wait_is_stored_and_starts_again_with_a_node() {
     assert!(bench.state.waiting_groups().eq([&workers()]));
     bench.pass(1);
     assert_eq!(
-        bench.state.take_queue_events(),
-        [QueueEvent::Waiting {
+        bench.removals_and_waits,
+        [Event::Waiting {
             group: workers(),
             is_waiting: false
         }]

@@ -3,7 +3,7 @@
 use crate::fault_injection::{QueueFault, is_queue_fault};
 use crate::mqtt::{GroupId, QoS, SubscriptionFilter};
 use crate::replica::apply::scope::Scope;
-use crate::replica::event::QueueEvent;
+use crate::replica::event::Event;
 use crate::replica::records::WaitCause;
 use crate::replica::sessions::is_internal;
 use crate::replica::since;
@@ -19,7 +19,7 @@ fn group_of(filter: &SubscriptionFilter) -> Option<GroupId> {
 impl State {
     /// Makes the shared subscriptions of a client wait for it, except those that queue nothing for
     /// it.
-    pub(in crate::replica::apply) fn await_member(&mut self, scope: &Scope, client: &str) {
+    pub(in crate::replica::apply) fn await_member(&mut self, scope: &mut Scope, client: &str) {
         let Some(session) = self.sessions.get(client).filter(|_| !is_internal(client)) else {
             return;
         };
@@ -37,7 +37,7 @@ impl State {
     /// submits `Extension::ReviewBacklog` instead.
     pub(in crate::replica::apply) fn member_left(
         &mut self,
-        scope: &Scope,
+        scope: &mut Scope,
         filter: &SubscriptionFilter,
     ) {
         if let Some(group) = group_of(filter) {
@@ -48,7 +48,7 @@ impl State {
     /// See `Extension::ReviewBacklog`.
     pub(in crate::replica::apply) fn review_backlog(
         &mut self,
-        scope: &Scope,
+        scope: &mut Scope,
         group: &GroupId,
         finished: &[u64],
     ) {
@@ -62,7 +62,7 @@ impl State {
         if has_backlog {
             self.start_wait(scope, group, WaitCause::Backlog);
         } else {
-            self.end_wait(group, WaitCause::Backlog);
+            self.end_wait(scope, group, WaitCause::Backlog);
         }
     }
 
@@ -78,25 +78,30 @@ impl State {
             || self.waits.has(group, WaitCause::Backlog)
     }
 
-    fn start_wait(&mut self, scope: &Scope, group: &GroupId, cause: WaitCause) {
+    fn start_wait(&mut self, scope: &mut Scope, group: &GroupId, cause: WaitCause) {
         if !is_queue_fault(QueueFault::MemberNotAwaited)
             && self
                 .waits
                 .start((group, cause), scope.now_ms, &mut self.due, &mut self.dirty)
         {
-            self.queue_events.push(QueueEvent::Waiting {
+            scope.emit(Event::Waiting {
                 group: group.clone(),
                 is_waiting: true,
             });
         }
     }
 
-    pub(in crate::replica::apply) fn end_wait(&mut self, group: &GroupId, cause: WaitCause) {
+    pub(in crate::replica::apply) fn end_wait(
+        &mut self,
+        scope: &mut Scope,
+        group: &GroupId,
+        cause: WaitCause,
+    ) {
         if self
             .waits
             .end((group, cause), &mut self.due, &mut self.dirty)
         {
-            self.queue_events.push(QueueEvent::Waiting {
+            scope.emit(Event::Waiting {
                 group: group.clone(),
                 is_waiting: false,
             });

@@ -48,12 +48,17 @@ fn review(finished: Vec<u64>) -> Extension {
 }
 
 fn changes(bench: &mut Bench) -> Vec<bool> {
-    let change = |event| match event {
-        QueueEvent::Waiting { is_waiting, .. } => Some(is_waiting),
-        QueueEvent::Removed { .. } | QueueEvent::Retained { .. } | QueueEvent::WillDue => None,
+    let change = |event| {
+        let Event::Waiting { is_waiting, .. } = event else {
+            return None;
+        };
+        Some(is_waiting)
     };
-    let events = bench.state.take_queue_events();
-    events.into_iter().filter_map(change).collect()
+    bench
+        .removals_and_waits
+        .drain(..)
+        .filter_map(change)
+        .collect()
 }
 
 fn seqs(bench: &Bench) -> Vec<u64> {

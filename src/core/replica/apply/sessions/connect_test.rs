@@ -35,7 +35,7 @@ fn volatile(client: &str, connection: crate::replica::ConnectionRef) -> ConnectC
     }
 }
 
-/// The events without those of the outbox, by their names.
+/// The names of the events about sessions and groups.
 fn names(events: &[Event]) -> Vec<&'static str> {
     let name = |event: &Event| match event {
         Event::Connected { .. } => Some("Connected"),
@@ -49,7 +49,11 @@ fn names(events: &[Event]) -> Vec<&'static str> {
         Event::GroupRemoved { .. } => Some("GroupRemoved"),
         Event::GroupDeclared { .. } => Some("GroupDeclared"),
         Event::Unheard { .. } => Some("Unheard"),
-        Event::Outbox { .. } => None,
+        Event::Outbox { .. }
+        | Event::Removed { .. }
+        | Event::Retained { .. }
+        | Event::Waiting { .. }
+        | Event::WillDue => None,
     };
     events.iter().filter_map(name).collect()
 }

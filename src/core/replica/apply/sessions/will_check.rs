@@ -7,7 +7,6 @@ use bytestring::ByteString;
 
 use crate::replica::apply::scope::Scope;
 use crate::replica::due::DueKey;
-use crate::replica::event::QueueEvent;
 use crate::replica::ids::ConnectionRef;
 use crate::replica::records::Position;
 use crate::replica::sessions::{DueWill, StoredSession, WillRecord};
@@ -84,9 +83,7 @@ impl State {
         self.sessions
             .due_wills
             .add(scope.index, will, &mut self.dirty);
-        if !matches!(self.queue_events.last(), Some(QueueEvent::WillDue)) {
-            self.queue_events.push(QueueEvent::WillDue);
-        }
+        scope.emit_will_due();
     }
 
     pub(in crate::replica::apply) fn decide_wills(
