@@ -147,7 +147,7 @@ fn a_small_receive_maximum_limits_the_messages_that_may_be_in_flight() {
             connection: second,
             ..command
         },
-        65_535,
+        IN_FLIGHT_MAX,
     ));
     assert_eq!(
         bench.state.stored_session("c").unwrap().window(),
