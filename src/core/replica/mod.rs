@@ -17,6 +17,7 @@ pub mod command;
 mod due;
 pub mod event;
 pub mod footprint;
+mod format;
 #[cfg(any(test, feature = "fuzzing"))]
 #[allow(
     clippy::cast_possible_truncation,

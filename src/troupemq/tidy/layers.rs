@@ -30,7 +30,7 @@ const REPLICA: &[&str] = &[
     "retained",
     "outbox",
     "channel access",
-    "command",
+    "command format",
     "event",
     "large_payload",
     "time",

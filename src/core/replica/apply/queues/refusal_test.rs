@@ -99,24 +99,10 @@ fn a_job_counts_for_its_group_until_it_is_refused_and_its_report_names_the_membe
 }
 
 #[test]
-fn the_command_and_the_mark_keep_their_encoding() {
+fn the_command_keeps_its_encoding() {
     let command = command(on(1, 2, 3), Some(group("g", "t")));
     assert_eq!(
         encode(&command),
         b"\x01\x19\x01c\x01\x02\x03\x01\x01g\x01t\x01\x99\x01\x0cnot an image"
     );
-    for (text, value) in [(None, "128"), (Some(""), "128 "), (Some("a b"), "128 a b")] {
-        let refusal = DeliveryRefusal::new(0x80, text.map(ByteString::from));
-        let dropped = Dropped {
-            message: refusal.mark(message("t")),
-            qos: QoS::AtLeastOnce,
-            receiver: Receiver::Client("c".into()),
-            reason: REASON,
-            at_ms: 0,
-            rendered: RenderedOnce::default(),
-        };
-        let mark = ("\0refusal".into(), value.into());
-        assert_eq!(dropped.message.user_properties.last(), Some(&mark));
-        assert_eq!(DeliveryRefusal::split(&dropped).unwrap().0, refusal);
-    }
 }

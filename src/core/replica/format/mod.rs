@@ -1,0 +1,8 @@
+//! Converts between the live types and the bytes on disk and between nodes.
+//!
+//! The bytes of a release never change. Earlier releases stored several new facts and commands in
+//! the fields of older ones, with values that no client can cause. Only this folder knows these
+//! encodings. Do not add one: a new command gets a new number in `command`.
+
+#[cfg(test)]
+mod pinned_test;
