@@ -8,7 +8,7 @@ use troupemq_core::replica::command::{QueueStep, TakeOver};
 use troupemq_core::replica::{
     Batch, Command, ConnectCommand, ConnectionRef, Proposal, ShardId, State, Target,
 };
-use troupemq_core::signal::{ConnectionFacts, Initiator, TlsNames};
+use troupemq_core::signal::{ConnectionFacts, Initiator};
 use troupemq_mqtt::{Message, ProtocolVersion, QoS, SubscriptionIds};
 
 use crate::make;
@@ -164,7 +164,7 @@ fn connect(client: usize, session_expiry_interval_s: u32) -> Command {
             secure: false,
             protocol: ProtocolVersion::V5,
             username: None,
-            tls: TlsNames::default(),
+            details: Default::default(),
             connected_at_ms: make::NOW_MS,
         }),
         user_properties: Vec::new(),

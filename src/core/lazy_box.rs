@@ -18,6 +18,15 @@ impl<T: Default + PartialEq> PartialEq for LazyBox<T> {
     }
 }
 
+impl<T: Default + Eq> Eq for LazyBox<T> {}
+
+/// The default takes no allocation.
+impl<T: Default + PartialEq> From<T> for LazyBox<T> {
+    fn from(value: T) -> Self {
+        Self((value != T::default()).then(|| Box::new(value)))
+    }
+}
+
 impl<T> Default for LazyBox<T> {
     fn default() -> Self {
         Self(None)

@@ -292,7 +292,7 @@ pub fn connect_command(connection: crate::replica::ConnectionRef) -> Command {
             secure: false,
             protocol: crate::mqtt::ProtocolVersion::V5,
             username: None,
-            tls: troupemq_core::signal::TlsNames::default(),
+            details: Default::default(),
             connected_at_ms: 0,
         }),
         user_properties: Vec::new(),

@@ -9,7 +9,7 @@ use crate::replica::command::TakeCommand;
 use crate::replica::event::Event;
 use crate::replica::{Command, ConnectCommand, ConnectionRef, Outcome, Position, ShardId, State};
 use crate::storage::Mode;
-use troupemq_core::signal::{ConnectionFacts, Initiator, TlsNames};
+use troupemq_core::signal::{ConnectionFacts, Initiator};
 
 use super::kit::{Plan, SHARDS, TestNode, log, wait_for, wait_same_state};
 
@@ -37,7 +37,7 @@ async fn connect(node: &TestNode, client: &str, expiry_s: u32) -> ConnectionRef 
             secure: false,
             protocol: ProtocolVersion::V5,
             username: None,
-            tls: TlsNames::default(),
+            details: Default::default(),
             connected_at_ms: 0,
         }),
         user_properties: Vec::new(),

@@ -21,7 +21,7 @@ use openraft::entry::RaftEntry;
 use openraft::storage::RaftStateMachine;
 use openraft::type_config::alias::LeaderIdOf;
 use openraft::vote::RaftLeaderId;
-use troupemq_core::signal::{ConnectionFacts, Initiator, TlsNames};
+use troupemq_core::signal::{ConnectionFacts, Initiator};
 
 /// The events, and the clock skew of the state that was last loaded.
 #[derive(Default)]
@@ -222,7 +222,7 @@ fn connect_as(client_id: &str, connection: ConnectionRef) -> Command {
         secure: false,
         protocol: crate::mqtt::ProtocolVersion::V5,
         username: None,
-        tls: TlsNames::default(),
+        details: Default::default(),
         connected_at_ms: 1000,
     };
     Command::Connect(Arc::new(ConnectCommand {

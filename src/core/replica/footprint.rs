@@ -114,7 +114,10 @@ pub fn session_bytes(facts: &ConnectionFacts) -> u64 {
         + DEADLINE_BYTES
         + client
         + user
-        + facts.tls.allocations().map(allocated).sum::<u64>()
+        + facts
+            .details
+            .get()
+            .map_or(0, |it| it.allocations().map(allocated).sum())
 }
 
 /// The most that a subscription adds to a node: no other has the same filter, levels or group.

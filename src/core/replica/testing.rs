@@ -16,7 +16,7 @@ use super::on_disk::{ReadError, StoredRecords};
 use super::state::State;
 use crate::mqtt::packet::{RetainHandling, SubscriptionOptions};
 use crate::mqtt::{GroupId, Message, Origin, ProtocolVersion, QoS, SubscriptionFilter};
-use crate::signal::{ConnectionFacts, Initiator, LifecycleEvent, TlsNames};
+use crate::signal::{ConnectionFacts, Initiator, LifecycleEvent};
 
 /// An in-memory stand-in for the disk.
 #[derive(Debug, Clone, Default)]
@@ -316,7 +316,7 @@ pub(super) fn facts(client: &str) -> Arc<ConnectionFacts> {
         secure: false,
         protocol: ProtocolVersion::V5,
         username: None,
-        tls: TlsNames::default(),
+        details: Default::default(),
         connected_at_ms: 1_000_000,
     })
 }

@@ -9,16 +9,17 @@ pub mod shortage;
 pub mod sparkplug;
 pub mod withheld;
 
-mod tls_names;
+mod connection_details;
 
 use std::sync::{Arc, OnceLock};
 
 use bytestring::ByteString;
 use serde::{Deserialize, Serialize};
 
+use crate::lazy_box::LazyBox;
 use crate::mqtt::{Message, ProtocolVersion, QoS, UserProperties};
 
-pub use tls_names::TlsNames;
+pub use connection_details::ConnectionDetails;
 
 /// Every signal the broker raises.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -309,77 +310,7 @@ pub struct ConnectionFacts {
     pub secure: bool,
     pub protocol: ProtocolVersion,
     pub username: Option<Arc<str>>,
-    pub tls: TlsNames,
+    #[serde(rename = "tls")]
+    pub details: LazyBox<ConnectionDetails>,
     pub connected_at_ms: u64,
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// The released layout of `ConnectionFacts`.
-    #[derive(Serialize)]
-    struct First {
-        client_id: ByteString,
-        client_id_assigned: bool,
-        client_ip: Option<ByteString>,
-        node_ip: Option<ByteString>,
-        listener_port: Option<u16>,
-        secure: bool,
-        protocol: ProtocolVersion,
-        username: Option<ByteString>,
-        tls_common_name: Option<ByteString>,
-        tls_subject_alternative_names: Option<Vec<ByteString>>,
-        connected_at_ms: u64,
-    }
-
-    #[test]
-    fn facts_are_encoded_as_they_always_were() {
-        let names = [
-            (None, None),
-            (Some("cn".into()), None),
-            (None, Some(vec!["a".into(), "b".into()])),
-            (None, Some(Vec::new())),
-        ];
-        for (tls_common_name, tls_subject_alternative_names) in names {
-            let facts = ConnectionFacts {
-                client_id: "c".into(),
-                client_id_assigned: true,
-                client_ip: Some("192.0.2.1".into()),
-                node_ip: None,
-                listener_port: Some(1883),
-                secure: true,
-                protocol: ProtocolVersion::V5,
-                username: Some("u".into()),
-                tls: TlsNames::new(
-                    tls_common_name.clone(),
-                    tls_subject_alternative_names.clone(),
-                ),
-                connected_at_ms: 7,
-            };
-            let first = First {
-                client_id: "c".into(),
-                client_id_assigned: true,
-                client_ip: Some("192.0.2.1".into()),
-                node_ip: None,
-                listener_port: Some(1883),
-                secure: true,
-                protocol: ProtocolVersion::V5,
-                username: Some("u".into()),
-                tls_common_name,
-                tls_subject_alternative_names,
-                connected_at_ms: 7,
-            };
-            let config = bincode::config::standard();
-            let bytes = bincode::serde::encode_to_vec(&facts, config).unwrap();
-            assert_eq!(
-                bytes,
-                bincode::serde::encode_to_vec(&first, config).unwrap()
-            );
-            assert_eq!(
-                bincode::serde::decode_from_slice::<ConnectionFacts, _>(&bytes, config).unwrap(),
-                (facts, bytes.len())
-            );
-        }
-    }
 }

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use super::settings::AddonSettings;
 use crate::config::settings::LifecycleSettings;
 use crate::mqtt::{Message, Origin, ProtocolVersion, QoS};
-use crate::signal::{ConnectionFacts, TlsNames};
+use crate::signal::ConnectionFacts;
 
 pub(crate) const NOW_MS: u64 = 1_756_377_600_123;
 
@@ -72,7 +72,7 @@ pub(crate) fn facts() -> ConnectionFacts {
         secure: false,
         protocol: ProtocolVersion::V5,
         username: Some("my-user".into()),
-        tls: TlsNames::default(),
+        details: Default::default(),
         connected_at_ms: 1_756_377_600_000,
     }
 }

@@ -249,9 +249,8 @@ impl<'a> Payload<'a> {
             secure: facts.secure,
             protocol: facts.protocol.name(),
             username: facts.username.as_deref(),
-            common_name: facts.tls.common_name(),
+            common_name: facts.common_name(),
             subject_alternative_names: facts
-                .tls
                 .subject_alternative_names()
                 .map(|names| names.iter().map(AsRef::as_ref).collect()),
         }

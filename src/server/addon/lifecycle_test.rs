@@ -6,7 +6,7 @@ use super::super::fixture::{NOW_MS, all_off, all_on, facts, properties};
 use super::super::render;
 use super::*;
 use crate::mqtt::ProtocolVersion;
-use crate::signal::{RenderedOnce, Signal, TlsNames};
+use crate::signal::{RenderedOnce, Signal};
 
 const ALL_INITIATORS: [Initiator; 4] = [
     Initiator::Client,
@@ -124,11 +124,12 @@ fn tls_facts_are_last_and_an_empty_list_of_names_is_shown() {
         ),
     ];
     for (names, end) in table {
-        let facts = ConnectionFacts {
+        let mut facts = ConnectionFacts {
             secure: true,
-            tls: TlsNames::new(Some("cn".into()), names),
+
             ..facts()
         };
+        facts.set_certificate_names(Some("cn".into()), names);
         let json = payload(&event(connected(), facts, 1));
         assert!(json.contains(r#""Is secure connection?":true"#));
         assert!(json.ends_with(end), "{json}");

@@ -228,9 +228,7 @@ impl Admin {
             client_id: own_client_id(id, prefix).into(),
             user_name: user.map(Into::into),
             address: facts.and_then(|facts| facts.client_ip.clone()),
-            common_name: facts
-                .and_then(|facts| facts.tls.common_name())
-                .map(Into::into),
+            common_name: facts.and_then(|facts| facts.common_name()).map(Into::into),
             attributes: principal
                 .as_ref()
                 .map(|it| it.attributes().clone())

@@ -4,5 +4,7 @@
 //! the fields of older ones, with values that no client can cause. Only this folder knows these
 //! encodings. Do not add one: a new command gets a new number in `command`.
 
+mod facts;
+
 #[cfg(test)]
 mod pinned_test;

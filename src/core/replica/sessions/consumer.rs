@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::mqtt::ProtocolVersion;
 use crate::replica::queues::QueueStep;
-use crate::signal::{ConnectionFacts, Receiver, TlsNames};
+use crate::signal::{ConnectionFacts, Receiver};
 
 const CONSUMER_PREFIX: &str = "\0consumer/";
 const LIVE_PREFIX: &str = "\0live/";
@@ -126,7 +126,7 @@ pub fn internal_facts(client: &ByteString, at_ms: u64) -> Arc<ConnectionFacts> {
         secure: false,
         protocol: ProtocolVersion::V5,
         username: None,
-        tls: TlsNames::default(),
+        details: Default::default(),
         connected_at_ms: at_ms,
     })
 }

@@ -330,7 +330,7 @@ impl SessionTable {
 mod tests {
     use super::*;
     use crate::mqtt::ProtocolVersion;
-    use crate::signal::{ConnectionFacts, TlsNames};
+    use crate::signal::ConnectionFacts;
 
     fn session(number: usize) -> StoredSession {
         let client = ByteString::from(format!("client-{number}"));
@@ -343,7 +343,7 @@ mod tests {
             secure: false,
             protocol: ProtocolVersion::V5,
             username: None,
-            tls: TlsNames::default(),
+            details: Default::default(),
             connected_at_ms: 0,
         });
         StoredSession::offline(facts, 1, Default::default())

@@ -20,7 +20,6 @@ use crate::replica::testing::{
 };
 use crate::routing::footprint::DISPATCHER_BYTES;
 use crate::routing::{RouteState, Table};
-use crate::signal::TlsNames;
 
 const COUNT: u64 = 320;
 /// What the allocator adds to a small allocation on average. The counter sees only the requests.
@@ -266,7 +265,7 @@ fn kinds() -> Vec<(&'static str, Store)> {
     let long_names = move |command: &mut ConnectCommand, client: &str| {
         let facts = Arc::make_mut(&mut command.facts);
         facts.username = Some(long().into());
-        facts.tls = TlsNames::new(Some(long().into()), Some(vec![client.into(); 50]));
+        facts.set_certificate_names(Some(long().into()), Some(vec![client.into(); 50]));
     };
     let long_id = move |bench: &mut Bench, id: &str| open(bench, &(long() + id), |_| {});
     vec![

@@ -196,7 +196,7 @@ mod tests {
             secure: false,
             protocol: ProtocolVersion::V5,
             username: Some("é".repeat(30_000).into()),
-            tls: troupemq_core::signal::TlsNames::default(),
+            details: Default::default(),
             connected_at_ms: 0,
         }
     }

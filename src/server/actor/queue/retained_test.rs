@@ -8,7 +8,7 @@ use crate::actor::publish::delivery;
 use crate::actor::retained::Watch;
 use crate::mqtt::{ProtocolVersion, SubscriptionIds};
 use crate::replica::{ConnectionRef, ShardId};
-use crate::signal::{ConnectionFacts, TlsNames};
+use crate::signal::ConnectionFacts;
 
 fn grant() -> Grant {
     let facts = ConnectionFacts {
@@ -20,7 +20,7 @@ fn grant() -> Grant {
         secure: false,
         protocol: ProtocolVersion::V5,
         username: None,
-        tls: TlsNames::default(),
+        details: Default::default(),
         connected_at_ms: 0,
     };
     Grant {

@@ -277,7 +277,7 @@ mod tests {
             secure: false,
             protocol: ProtocolVersion::V5,
             username: None,
-            tls: crate::signal::TlsNames::default(),
+            details: Default::default(),
             connected_at_ms: 0,
         }
     }

@@ -31,7 +31,7 @@ impl ServerContext {
             return login.user_name(&facts).is_none();
         }
         let had_certificate =
-            facts.tls.common_name().is_some() || facts.tls.subject_alternative_names().is_some();
+            facts.common_name().is_some() || facts.subject_alternative_names().is_some();
         facts.listener_port == Some(accepted.listener_port)
             && !had_certificate
             && self

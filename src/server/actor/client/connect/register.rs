@@ -17,7 +17,7 @@ use crate::mqtt::ReasonCode;
 use crate::replica::ConnectCommand;
 use crate::replica::command::{TakeOver, WillRecord};
 use crate::session::{Registered, Registration};
-use crate::signal::{ConnectionFacts, TlsNames};
+use crate::signal::ConnectionFacts;
 use crate::telemetry::RateLimited;
 use crate::telemetry::native_metrics::LoginFailure;
 
@@ -201,7 +201,6 @@ impl Client {
     }
 
     fn identity_of(&self, registration: &Registration) -> Identity {
-        let certificate = self.accepted.certificate.as_deref();
         let mut facts = ConnectionFacts {
             client_id: registration.client_id.clone(),
             client_id_assigned: registration.client_id_assigned,
@@ -211,11 +210,15 @@ impl Client {
             secure: self.accepted.secure,
             protocol: registration.protocol,
             username: registration.username.as_deref().map(Arc::from),
-            tls: certificate
-                .map(|c| TlsNames::new(c.common_name.clone(), c.subject_alternative_names.clone()))
-                .unwrap_or_default(),
+            details: Default::default(),
             connected_at_ms: clock::wall_ms(),
         };
+        if let Some(it) = self.accepted.certificate.as_deref() {
+            facts.set_certificate_names(
+                it.common_name.clone(),
+                it.subject_alternative_names.clone(),
+            );
+        }
         if let Some(mount_point) = self.principal.mount_point() {
             facts.set_mount_point(mount_point.prefix());
         }
