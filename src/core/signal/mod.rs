@@ -7,9 +7,9 @@ pub mod refused_delivery;
 pub mod removal;
 pub mod shortage;
 pub mod sparkplug;
-pub mod withheld;
 
 mod connection_details;
+mod drop_cause;
 
 use std::sync::{Arc, OnceLock};
 
@@ -20,6 +20,7 @@ use crate::lazy_box::LazyBox;
 use crate::mqtt::{Message, ProtocolVersion, QoS, UserProperties};
 
 pub use connection_details::ConnectionDetails;
+pub use drop_cause::{DROP_DETAIL, DropCause};
 
 /// Every signal the broker raises.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,9 +36,10 @@ impl Signal {
     pub fn size_bytes(&self) -> usize {
         match self {
             Self::Lifecycle(_) => 0,
-            Self::Dropped(Dropped { message, .. })
-            | Self::Expired(Expired { message, .. })
-            | Self::Dead(Dead { message, .. }) => message.memory_bytes(),
+            Self::Dropped(dropped) => dropped.size_bytes(),
+            Self::Expired(Expired { message, .. }) | Self::Dead(Dead { message, .. }) => {
+                message.memory_bytes()
+            }
         }
     }
 }
@@ -72,16 +74,17 @@ impl Receiver {
 }
 
 /// A message that a receiver did not get, usually because of a limit.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Dropped {
     pub message: Arc<Message>,
     /// QoS of the receiver's copy.
     pub qos: QoS,
     pub receiver: Receiver,
     pub reason: DropReason,
+    /// The exact cause, if `reason` is only the nearest that HiveMQ has.
+    pub cause: Option<DropCause>,
     pub at_ms: u64,
     /// See [`Lifecycle::rendered`].
-    #[serde(skip)]
     pub rendered: RenderedOnce,
 }
 

@@ -1,15 +1,8 @@
 //! Messages that are dropped because the cluster or their queue has no room for them.
-//!
-//! As in `withheld`, such a drop has the nearest released `DropReason`, and its message ends with a
-//! user property that gives the true cause.
-
-use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::withheld::{detail_of, with_detail};
-use super::{DropReason, Dropped};
-use crate::mqtt::Message;
+use super::DropReason;
 
 /// The room that is lacking. The order of the variants is part of the data format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,22 +29,6 @@ impl Shortage {
         Self::QueueMemory,
     ];
 
-    /// The message to report for such a drop.
-    pub fn mark(self, message: &Arc<Message>) -> Arc<Message> {
-        with_detail(Arc::clone(message), self.detail())
-    }
-
-    pub fn of(dropped: &Dropped) -> Option<Self> {
-        let is_at_limit = matches!(
-            dropped.reason,
-            DropReason::RetainedMessageLimitReached | DropReason::ClientMessageQueueFull
-        );
-        let detail = detail_of(&dropped.message).filter(|_| is_at_limit)?;
-        Self::ALL
-            .into_iter()
-            .find(|shortage| shortage.detail() == detail)
-    }
-
     /// The value of `hmq-drop-reason`.
     pub fn text(self) -> &'static str {
         match self {
@@ -63,7 +40,7 @@ impl Shortage {
         }
     }
 
-    /// The cause, as a clause. It is stored in outboxes, so it must not change.
+    /// The cause, as a clause.
     pub fn detail(self) -> &'static str {
         match self {
             Self::Memory => "the cluster's memory is full",

@@ -7,9 +7,8 @@ use super::render::{
 use super::settings::AddonSettings;
 use crate::mqtt::{GroupId, QoS};
 use crate::signal::namespace::{Annotation, Namespace};
-use crate::signal::refused_delivery::DeliveryRefusal;
 use crate::signal::removal::RemovalReason;
-use crate::signal::{DropReason, Dropped, Receiver};
+use crate::signal::{DROP_DETAIL, DropReason, Dropped, Receiver};
 use crate::telemetry::AddonCounter;
 
 pub(super) fn render(dropped: &Dropped, settings: &AddonSettings, now_ms: u64) -> Rendered {
@@ -17,7 +16,7 @@ pub(super) fn render(dropped: &Dropped, settings: &AddonSettings, now_ms: u64) -
     if !settings.dropped {
         return rendered(Ok(None), counts, None);
     }
-    let (refusal, unmarked) = DeliveryRefusal::split(dropped).unzip();
+    let refusal = dropped.refusal();
     let mut properties = properties(
         &dropped.receiver,
         refusal.is_some() || names_member(dropped),
@@ -30,14 +29,16 @@ pub(super) fn render(dropped: &Dropped, settings: &AddonSettings, now_ms: u64) -
         properties.extend(
             refusal
                 .reason_string
+                .clone()
                 .map(|it| ("troupemq-reason-string", it)),
         );
     }
+    let detail = dropped.detail().map(|text| (DROP_DETAIL, text.into()));
     let outcome = republish(
         Namespace::Dropped,
-        unmarked.as_ref().unwrap_or(&dropped.message),
+        &dropped.message,
         dropped.qos,
-        properties,
+        detail.into_iter().chain(properties),
         settings,
         now_ms,
     );

@@ -48,6 +48,7 @@ fn dropped_for(message: Message, receiver: Receiver, reason: DropReason) -> Sign
         qos: QoS::AtLeastOnce,
         receiver,
         reason,
+        cause: None,
         at_ms: AT_MS,
         rendered: RenderedOnce::default(),
     })
@@ -345,6 +346,7 @@ fn client_and_shared_subscription_are_both_present_for_qos0_not_writable_or_inte
             qos,
             receiver: member(),
             reason,
+            cause: None,
             at_ms: AT_MS,
             rendered: RenderedOnce::default(),
         });

@@ -31,7 +31,7 @@ use crate::limits::peer::{Peer, ack};
 use crate::mount::MountPoint;
 use crate::mqtt::packet::{PacketId, Publish, PublishAck, PublishProperties};
 use crate::mqtt::{Delivery, Packet, QoS, ReasonCode, Source, codec};
-use crate::signal::{DropReason, withheld};
+use crate::signal::{DropCause, DropReason};
 use in_flight::InFlightMap;
 use refused::KeptMessage;
 use sent_alias::{Choice, SentAliases};
@@ -143,7 +143,7 @@ impl Outbound {
             else {
                 out.push(Effect::Dropped {
                     delivery: Box::new(delivery),
-                    reason: withheld::REASON,
+                    reason: DropCause::Withheld.reason(),
                 });
                 return true;
             };

@@ -150,7 +150,7 @@ impl EventLog {
             reason: dropped.reason,
         };
         let refused = dropped.is_refused().then_some(refused_delivery::TEXT);
-        match Shortage::of(dropped).map(Shortage::text).or(refused) {
+        match dropped.shortage().map(Shortage::text).or(refused) {
             Some(cause) if cause != dropped.reason.text() => {
                 self.push_within_limit(&event, |out, now_ms, is_secret| {
                     line::write_drop(out, now_ms, is_secret, dropped, cause)

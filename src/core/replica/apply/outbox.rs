@@ -20,6 +20,7 @@ use crate::replica::queues::Slot;
 use crate::replica::records::{Position, QueueOwner, RecordKey};
 use crate::replica::sessions::reported;
 use crate::replica::state::State;
+use crate::replica::{format, since};
 use crate::signal::namespace::{Namespace, is_in_namespace};
 use crate::signal::{
     ConnectionFacts, DropReason, Dropped, EndedOn, Expired, Lifecycle, LifecycleEvent, Receiver,
@@ -166,16 +167,19 @@ impl State {
         } else {
             message
         };
-        let message = scope.with_cause(message);
         let receiver = reported(receiver);
-        let dropped = Dropped {
+        let mut dropped = Dropped {
             message,
             qos,
             receiver,
             reason,
+            cause: scope.drop_cause(),
             at_ms: scope.now_ms,
             rendered: RenderedOnce::default(),
         };
+        if !self.rules.has(since::ESCAPED_DROP_DETAILS) {
+            format::as_before_version_11(&mut dropped);
+        }
         self.append_outbox(scope, OutboxEvent::Dropped(dropped));
     }
 

@@ -10,8 +10,8 @@ use crate::mqtt::{GroupId, Message};
 use crate::replica::event::{Applied, Event};
 use crate::replica::ids::{Incarnation, NodeId};
 use crate::replica::sessions::SubscriptionChange;
+use crate::signal::DropCause;
 use crate::signal::shortage::Shortage;
-use crate::signal::{DropReason, withheld};
 
 /// The context of one log entry: its time, its index and the output so far.
 #[derive(Debug)]
@@ -29,11 +29,6 @@ pub(super) struct Scope {
     pub withholds: bool,
     /// The cause of the drops that are being reported, if it is a lack of room.
     pub shortage: Option<Shortage>,
-    /// The last message that was marked with a shortage, before and after. The reports of a
-    /// broadcast share it, so that it is stored once.
-    marked: Option<(Shortage, Arc<Message>, Arc<Message>)>,
-    /// The same for the last message that was escaped.
-    escaped: Option<(DropReason, Arc<Message>, Arc<Message>)>,
     /// The current command carries an `Identity`, which has been checked.
     pub is_identified: bool,
     /// A queue refused the current command's message.
@@ -63,8 +58,7 @@ impl Scope {
             bypass_outbox: false,
             withholds: false,
             shortage: None,
-            marked: None,
-            escaped: None,
+
             is_identified: false,
             refused: false,
             reported: Reported::default(),
@@ -74,37 +68,13 @@ impl Scope {
         }
     }
 
-    /// Marks a dropped message with the cause of the current drops.
-    pub(super) fn with_cause(&mut self, message: Arc<Message>) -> Arc<Message> {
+    /// The cause of the drops that are being reported.
+    pub(super) fn drop_cause(&self) -> Option<DropCause> {
         if self.withholds {
-            return withheld::marked(message);
+            Some(DropCause::Withheld)
+        } else {
+            self.shortage.map(DropCause::Shortage)
         }
-        let Some(shortage) = self.shortage else {
-            return message;
-        };
-        let marked = match self.marked.take() {
-            Some((last, plain, marked)) if last == shortage && Arc::ptr_eq(&plain, &message) => {
-                marked
-            }
-            _ => shortage.mark(&message),
-        };
-        self.marked = Some((shortage, message, Arc::clone(&marked)));
-        marked
-    }
-
-    /// Escapes a publisher's mark on a dropped message, unless `with_cause` will add a true one.
-    pub(super) fn escape(&mut self, message: Arc<Message>, reason: DropReason) -> Arc<Message> {
-        if self.withholds || self.shortage.is_some() || !withheld::ends_with_mark(&message) {
-            return message;
-        }
-        let escaped = match self.escaped.take() {
-            Some((last, sent, escaped)) if last == reason && Arc::ptr_eq(&sent, &message) => {
-                escaped
-            }
-            _ => withheld::escaped(&message, reason),
-        };
-        self.escaped = Some((reason, message, Arc::clone(&escaped)));
-        escaped
     }
 
     pub(super) fn emit(&mut self, event: Event) {

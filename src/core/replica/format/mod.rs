@@ -4,7 +4,10 @@
 //! the fields of older ones, with values that no client can cause. Only this folder knows these
 //! encodings. Do not add one: a new command gets a new number in `command`.
 
+mod drop;
 mod facts;
 
 #[cfg(test)]
 mod pinned_test;
+
+pub(super) use drop::{EventMessages, EventReader, as_before_version_11, event_referring_to};

@@ -12,7 +12,7 @@ use crate::replica::sessions::{ConsumerAction, ConsumerCommand};
 use crate::replica::testing::{connect, group, message, on};
 use crate::signal::refused_delivery::DeliveryRefusal;
 use crate::signal::shortage::Shortage;
-use crate::signal::{DropReason, Dropped, Receiver, RenderedOnce, withheld};
+use crate::signal::{DropCause, DropReason, Dropped, Receiver, RenderedOnce};
 
 #[track_caller]
 fn check(command: impl Into<Command>, parts: &[&[u8]]) {
@@ -158,7 +158,7 @@ fn the_facts_of_a_connect_keep_their_bytes() {
 
 #[test]
 fn the_cause_of_a_drop_keeps_its_bytes() {
-    let check = |reason: DropReason, marked, (name, value): (&str, &str)| {
+    let check = |reason: DropReason, cause, (name, value): (&str, &str)| {
         let receiver = Receiver::Client("c".into());
         let mut stored = message("t");
         Arc::make_mut(&mut stored)
@@ -166,10 +166,11 @@ fn the_cause_of_a_drop_keeps_its_bytes() {
             .push((name.into(), value.into()));
         let bytes = encode(&(1_u32, stored, QoS::AtLeastOnce, &receiver, reason, 7_u64));
         let event = OutboxEvent::Dropped(Dropped {
-            message: marked,
+            message: message("t"),
             qos: QoS::AtLeastOnce,
             receiver,
             reason,
+            cause: Some(cause),
             at_ms: 7,
             rendered: RenderedOnce::default(),
         });
@@ -179,7 +180,7 @@ fn the_cause_of_a_drop_keeps_its_bytes() {
     let detail = |text| ("troupemq-drop-detail", text);
     check(
         DropReason::ExtensionPreventedOutbound,
-        withheld::marked(message("t")),
+        DropCause::Withheld,
         detail("the receiver may not read this topic"),
     );
     let texts = [
@@ -193,7 +194,7 @@ fn the_cause_of_a_drop_keeps_its_bytes() {
     for (shortage, text) in Shortage::ALL.into_iter().zip(texts) {
         check(
             DropReason::ClientMessageQueueFull,
-            shortage.mark(&message("t")),
+            DropCause::Shortage(shortage),
             detail(text),
         );
     }
@@ -201,7 +202,7 @@ fn the_cause_of_a_drop_keeps_its_bytes() {
         let refusal = DeliveryRefusal::new(0x80, text.map(Into::into));
         check(
             DropReason::InternalError,
-            refusal.mark(message("t")),
+            DropCause::Refused(Box::new(refusal)),
             ("\0refusal", value),
         );
     }

@@ -71,6 +71,9 @@ impl OutboxEvent {
 
     /// The memory of its message; 0 where there is none.
     pub fn size_bytes(&self) -> usize {
+        if let Self::Dropped(dropped) = self {
+            return dropped.size_bytes();
+        }
         message_of_event(self).map_or(0, |message| message.memory_bytes())
     }
 }

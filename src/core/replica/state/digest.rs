@@ -9,6 +9,7 @@ use serde::de::DeserializeOwned;
 
 use super::State;
 use crate::mqtt::Message;
+use crate::replica::format::EventReader;
 use crate::replica::message::with_payload;
 use crate::replica::outbox::message_of_event_mut;
 use crate::replica::queues::QueueEntry;
@@ -27,16 +28,19 @@ impl State {
             let record = (&key[..], &value[..]);
             let value = match RecordKey::decode(&key) {
                 Ok(RecordKey::PayloadPart(id, _)) if !self.payloads.is_uploading(id) => continue,
-                Ok(RecordKey::Entry(..)) => {
-                    self.canonical(record, &mut payloads, |entry: &mut QueueEntry| {
-                        entry.message.as_mut()
-                    })
-                }
+                Ok(RecordKey::Entry(..)) => self.canonical(
+                    record,
+                    &mut payloads,
+                    |entry: &mut QueueEntry| entry.message.as_mut(),
+                    |_, _| {},
+                ),
                 Ok(RecordKey::Retained(_)) => {
-                    self.canonical(record, &mut payloads, |message| Some(message))
+                    self.canonical(record, &mut payloads, |message| Some(message), |_, _| {})
                 }
                 Ok(RecordKey::Outbox(_)) => {
-                    self.canonical(record, &mut payloads, message_of_event_mut)
+                    self.canonical(record, &mut payloads, message_of_event_mut, |event, id| {
+                        EventReader::default().complete(event, id)
+                    })
                 }
                 Ok(RecordKey::RetainedCopy(of)) if self.has_copy(&of) => Ok(Vec::new()),
                 Ok(_) | Err(_) => Ok(value),
@@ -48,23 +52,25 @@ impl State {
     }
 
     /// Encodes a record with the digest of its payload in place of the payload. `payloads` holds
-    /// the digests of the stored payloads seen so far.
+    /// the digests of the stored payloads seen so far. `complete` follows the read of a stored message.
     fn canonical<T: Serialize + DeserializeOwned>(
         &self,
         (key, value): (&[u8], &[u8]),
         payloads: &mut BTreeMap<PayloadId, u64>,
-        message: impl FnOnce(&mut T) -> Option<&mut Arc<Message>>,
+        message: impl Fn(&mut T) -> Option<&mut Arc<Message>>,
+        complete: impl FnOnce(&mut T, PayloadId),
     ) -> Result<Vec<u8>, ReadError> {
         let (mut fields, reference) =
             decode_with_reference::<T>(key, value).map_err(|error| ReadError(error.to_string()))?;
+        let id = reference.map(|reference| reference.id);
+        let known = id
+            .filter(|id| !id.is_message())
+            .and_then(|id| payloads.get(&id).copied());
+        if let (Some(id), None, Some(message)) = (id, known, message(&mut fields)) {
+            *message = self.payloads.resolve(message, id, self.disk.as_ref())?;
+            complete(&mut fields, id);
+        }
         if let Some(message) = message(&mut fields) {
-            let id = reference.map(|reference| reference.id);
-            let known = id
-                .filter(|id| !id.is_message())
-                .and_then(|id| payloads.get(&id).copied());
-            if let (Some(id), None) = (id, known) {
-                *message = self.payloads.resolve(message, id, self.disk.as_ref())?;
-            }
             let of_payload = known.unwrap_or_else(|| Digest::of(&message.payload));
             payloads.extend(id.map(|id| (id, of_payload)));
             *message = with_payload(message, Bytes::copy_from_slice(&of_payload.to_le_bytes()));

@@ -8,6 +8,7 @@ use serde::de::DeserializeOwned;
 use super::{Head, State, all_queues};
 use crate::mqtt::{GroupId, Message, SubscriptionFilter};
 use crate::replica::due::DueTimes;
+use crate::replica::format::EventReader;
 use crate::replica::message::UNREADABLE_TOPIC;
 use crate::replica::outbox::{OutboxEvent, message_of_event_mut};
 use crate::replica::payloads::{PART_BYTES, PAYLOAD_MISSING};
@@ -342,9 +343,12 @@ impl State {
             )),
             None => self.decode_with_payload(key, value, message_of_event_mut)?,
         };
-        let Some((event, id)) = decoded else {
+        let Some((mut event, id)) = decoded else {
             return Ok(());
         };
+        if let Some(id) = id {
+            self.event_reader.complete(&mut event, id);
+        }
         self.payloads.refer(&RecordKey::Outbox(position), id);
         self.outbox.push(position, Arc::new(event));
         Ok(())
@@ -384,6 +388,7 @@ impl State {
 
     /// Rebuilds the derived state: deadlines, counts and connections per node.
     pub fn finish_load(&mut self) {
+        self.event_reader = EventReader::default();
         for id in self.payloads.find_uploads() {
             match self
                 .disk

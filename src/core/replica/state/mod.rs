@@ -48,6 +48,7 @@ use crate::mqtt::{GroupId, Message};
 use crate::replica::access::{AccessChanges, AccessTable};
 use crate::replica::channel::{ChannelTable, ChannelUpdate};
 use crate::replica::due::DueTimes;
+use crate::replica::format::EventReader;
 use crate::replica::ids::{Incarnation, NodeId, ShardId, limit_factor};
 use crate::replica::message::{shift, shifted};
 use crate::replica::outbox::{Outbox, OutboxEvent};
@@ -109,6 +110,8 @@ pub struct State {
     pub(super) disconnected: Vec<ByteString>,
     /// A backup was restored since the last `take_changes`.
     pub(super) has_restored: bool,
+    /// Empty after `finish_load`.
+    event_reader: EventReader,
     failure: OnceLock<ReadError>,
     /// See `take_lost_at_load`.
     lost_at_load: Vec<String>,
@@ -173,6 +176,7 @@ impl State {
             is_writing: false,
             disconnected: Vec::new(),
             has_restored: false,
+            event_reader: EventReader::default(),
             failure: OnceLock::new(),
             lost_at_load: Vec::new(),
             local_skew_ms: AtomicI64::new(0),

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::State;
 use crate::mqtt::Message;
+use crate::replica::format::event_referring_to;
 use crate::replica::outbox::{OutboxEvent, message_of_event_mut};
 use crate::replica::queues::{Excess, Queue, Slot};
 use crate::replica::records::{
@@ -337,9 +338,12 @@ pub(super) fn retained_value(message: &Arc<Message>, id: Option<PayloadId>) -> V
 }
 
 fn event_value(event: &OutboxEvent, id: Option<PayloadId>) -> Vec<u8> {
-    if id.is_some() {
-        encode_referring(event.clone(), id, message_of_event_mut)
-    } else {
-        encode(event)
+    match id {
+        Some(id) => encode_referring(
+            event_referring_to(event, id),
+            Some(id),
+            message_of_event_mut,
+        ),
+        None => encode(event),
     }
 }

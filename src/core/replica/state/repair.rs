@@ -13,6 +13,7 @@ use super::{State, all_queues};
 use crate::mqtt::Message;
 use crate::replica::channel;
 use crate::replica::command::{Command, Extension};
+use crate::replica::format::EventMessages;
 use crate::replica::message::{unreadable_message, with_payload};
 use crate::replica::outbox::{OutboxEvent, message_of_event};
 use crate::replica::payloads::{DiskReader, PART_BYTES};
@@ -386,10 +387,10 @@ impl State {
         }
         let held_by = |key: &RecordKey| {
             if let RecordKey::Retained(topic) = key {
-                return self.retained.tree.get(topic);
+                return self.retained.tree.get(topic).cloned();
             }
             if let RecordKey::Outbox(position) = key {
-                message_of_event(self.outbox.get(*position)?)
+                EventMessages::default().of(self.outbox.get(*position)?)
             } else {
                 None
             }
@@ -400,7 +401,7 @@ impl State {
             .filter(|(key, held)| *held == id && !self.dirty.contains(key));
         let held = holders
             .find_map(|(key, _)| held_by(key))
-            .map(|message| stored_bytes(message, id.is_message()));
+            .map(|message| stored_bytes(&message, id.is_message()));
         let bytes =
             held.or_else(|| Some(self.payloads.loaded().payloads.get(id)?.bytes.clone()))?;
         Some(encode_part(bytes.len() as u64, part_of(&bytes, ordinal)?))
@@ -538,6 +539,7 @@ fn report_of_move(event: &OutboxEvent) -> Option<OutboxEvent> {
         qos,
         receiver,
         reason,
+        cause: None,
         at_ms,
         rendered: RenderedOnce::default(),
     }))

@@ -11,8 +11,9 @@ use ahash::RandomState;
 
 use super::{State, all_queues, queue_mut};
 use crate::mqtt::Message;
+use crate::replica::format::EventMessages;
 use crate::replica::message::{Place, place};
-use crate::replica::outbox::{OutboxEvent, message_of_event};
+use crate::replica::outbox::OutboxEvent;
 use crate::replica::payloads::{APART_BYTES_MIN, PAYLOAD_BYTES_MAX, SMALL_BYTES_MAX};
 use crate::replica::queues::{NewEntries, Slot, decode_entry};
 use crate::replica::records::{PayloadId, RecordKey, encode};
@@ -143,13 +144,14 @@ impl State {
     /// Like `holding_entries`, for retained messages and outbox events.
     fn add_other_holders(&mut self, holders: &mut Vec<Holder>) {
         let dirty = std::mem::take(&mut self.dirty);
+        let mut event_messages = EventMessages::default();
         for (key, change) in dirty.changes() {
             let (message, may_recur) = match key {
-                RecordKey::Retained(_) => (change.retained.as_ref(), false),
+                RecordKey::Retained(_) => (change.retained.clone(), false),
                 RecordKey::Outbox(position) => {
                     let event = self.outbox.get(*position);
                     (
-                        event.and_then(message_of_event),
+                        event.and_then(|event| event_messages.of(event)),
                         matches!(
                             event,
                             Some(OutboxEvent::Dropped(_) | OutboxEvent::Expired(_))
@@ -193,13 +195,13 @@ impl State {
                 | RecordKey::Waiting(..)
                 | RecordKey::Group(_) => continue,
             };
-            match message.filter(|message| !is_small(message)).cloned() {
+            match message.filter(|message| !is_small(message)) {
                 Some(message) => holders.push(Holder {
                     key: key.clone(),
                     may_recur: may_recur || is_report(&message),
                     message,
                 }),
-                None => self.set_reference(key, None),
+                None => self.payloads.refer(key, None),
             }
         }
         self.dirty = dirty;

@@ -234,7 +234,7 @@ pub(crate) fn admit<'a>(
                     accept_without_retention(node, cluster, message, matches, request, early_drops);
                 // A limit on queues may still refuse it, and its publisher then repeats it.
                 if matches!(admission, Admission::Accept(_)) {
-                    raise_not_retained(node, message, limit);
+                    limits::raise_not_retained(node, message, limit.shortage());
                 }
                 admission
             }
@@ -331,17 +331,12 @@ fn accept_without_queues<'a>(
     if message.publisher().is_none() {
         node.metrics.own.addon_messages_not_stored_total.inc();
     } else if message.retain && !message.payload.is_empty() {
-        raise_not_retained(node, message, limit);
+        limits::raise_not_retained(node, message, limit.shortage());
     }
     Admission::Accept(Reservations::empty(
         cluster,
         Outcome::AcceptWithout(Storage::Queues),
     ))
-}
-
-fn raise_not_retained(node: &ServerContext, message: &Arc<Message>, limit: AdmissionRefusal) {
-    let marked = limit.shortage().map(|shortage| shortage.mark(message));
-    limits::raise_not_retained(node, marked.as_ref().unwrap_or(message));
 }
 
 fn refuse(

@@ -21,7 +21,7 @@ use crate::replica::{NodeId, ShardId, State, Target, consumer};
 use crate::routing::{ClientMatch, Matches};
 use crate::signal::namespace::{Namespace, is_in_namespace};
 use crate::signal::shortage::Shortage;
-use crate::signal::{DropReason, Dropped, Receiver, RenderedOnce, Signal, withheld};
+use crate::signal::{DropCause, DropReason, Dropped, Receiver, RenderedOnce, Signal};
 
 /// With fewer offline receivers, the locks of their shards would cost more than early drops save.
 const OFFLINE_RECEIVERS_MIN: usize = 32;
@@ -203,13 +203,12 @@ impl EarlyDrops {
         };
         let is_full = |index: &&usize| self.without_memory.binary_search(index).is_err();
         let full = self.receivers.iter().filter(is_full).filter_map(missed);
-        let reported = withheld::escaped(message, DropReason::ClientMessageQueueFull);
-        let count = self.report_all(node, &reported, full);
+        let count = self.report_all(node, message, None, full);
         let early_drops_total = &node.metrics.vitals.backpressure_early_drops_total;
         early_drops_total.inc_by(count);
         if !self.without_memory.is_empty() && !self.has_stored_reports {
             let abandoned = self.without_memory.iter().filter_map(missed);
-            self.report_all(node, &Shortage::Memory.mark(message), abandoned);
+            self.report_all(node, message, Some(Shortage::Memory), abandoned);
         }
     }
 
@@ -218,6 +217,7 @@ impl EarlyDrops {
         &self,
         node: &ServerContext,
         message: &Arc<Message>,
+        shortage: Option<Shortage>,
         receivers: impl Iterator<Item = (Receiver, QoS)>,
     ) -> u64 {
         let has_subscribers = has_report_subscribers(node, message);
@@ -237,6 +237,7 @@ impl EarlyDrops {
                 qos,
                 receiver,
                 reason: DropReason::ClientMessageQueueFull,
+                cause: shortage.map(DropCause::Shortage),
                 at_ms: self.at_ms,
                 rendered: RenderedOnce::default(),
             }));

@@ -10,7 +10,7 @@ use crate::actor::mailbox::messages::{HubMailbox, LocalTarget};
 use crate::mqtt::{Message, QoS, SubscriptionIds};
 use crate::routing::Matches;
 use crate::signal::shortage::Shortage;
-use crate::signal::{DropReason, Receiver};
+use crate::signal::{DropCause, DropReason, Receiver};
 
 /// A shorter list of receivers is no larger than its message.
 pub(super) const TARGETS_MIN: usize = 4;
@@ -43,20 +43,21 @@ fn report_dropped(
         Some((at.connection, &found.route.client))
     });
     let clients: BTreeMap<_, _> = local.collect();
-    let marked = Shortage::QueueMemory.mark(message);
     let now_ms = clock::wall_ms();
     for target in targets {
         let Some(&client) = clients.get(&target.connection) else {
             continue;
         };
         let qos = target.qos;
-        let (message, reason) = if qos == QoS::AtMostOnce {
-            (message, DropReason::Qos0MemoryExceeded)
+        let (reason, cause) = if qos == QoS::AtMostOnce {
+            (DropReason::Qos0MemoryExceeded, None)
         } else {
-            (&marked, DropReason::ClientMessageQueueFull)
+            let cause = DropCause::Shortage(Shortage::QueueMemory);
+            (cause.reason(), Some(cause))
         };
         let lost = delivery(message, qos, false, SubscriptionIds::new());
         let receiver = Receiver::Client(client.clone());
-        node.signals.dropped(&lost, receiver, reason, now_ms);
+        node.signals
+            .dropped_because(&lost, receiver, reason, cause, now_ms);
     }
 }

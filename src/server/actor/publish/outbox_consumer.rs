@@ -38,7 +38,7 @@ use crate::replica::{Command, OutboxEvent, Position, RoutingOptions, ShardId, Ta
 use crate::routing::{GroupMatch, Matches};
 use crate::signal::namespace::{Namespace, is_in_namespace};
 use crate::signal::shortage::Shortage;
-use crate::signal::{Dead, DropReason, Dropped, Receiver, RenderedOnce, Signal};
+use crate::signal::{Dead, DropCause, DropReason, Dropped, Receiver, RenderedOnce, Signal};
 
 use crate::actor::retained::limits;
 
@@ -133,7 +133,7 @@ struct Scanned {
     /// QoS 0 messages of shared subscriptions. Each goes to one member once the command is stored.
     direct: Vec<(Arc<Message>, GroupMatch)>,
     /// Messages that exceed the retained limits. They are signalled once the command is stored.
-    not_retained: Vec<Arc<Message>>,
+    not_retained: Vec<(Arc<Message>, Option<Shortage>)>,
     /// Likewise, the copies that queues have no memory for, unless the shard reports them.
     not_queued: Vec<Dropped>,
     /// Capacity reserved for the messages that are retained.
@@ -519,8 +519,8 @@ impl OutboxConsumer {
             let capacity =
                 (!dead_known).then(|| limits::reserve_for_will(&self.node, cluster, &message));
             match capacity {
-                Some(Err(reported)) => {
-                    not_retained.push(reported);
+                Some(Err(shortage)) => {
+                    not_retained.push((Arc::clone(&message), shortage));
                     command.retain.push(limits::removal_of_older(&message));
                 }
                 Some(Ok(capacity)) => {
@@ -542,14 +542,14 @@ impl OutboxConsumer {
             targets.push(Target::drop_mark(Shortage::Memory));
             targets.extend(dropping);
         } else if !dropping.is_empty() {
-            let marked = Shortage::Memory.mark(&message);
             not_queued.extend(dropping.into_iter().map(|target| {
                 let (receiver, qos) = receiver_of(target, &message);
                 Dropped {
-                    message: Arc::clone(&marked),
+                    message: Arc::clone(&message),
                     qos,
                     receiver: crate::replica::consumer::reported(receiver),
                     reason: DropReason::ClientMessageQueueFull,
+                    cause: Some(DropCause::Shortage(Shortage::Memory)),
                     at_ms: now_ms,
                     rendered: RenderedOnce::default(),
                 }
@@ -647,6 +647,7 @@ impl OutboxConsumer {
                         qos,
                         receiver,
                         reason,
+                        cause: None,
                         at_ms,
                         rendered: RenderedOnce::default(),
                     });
@@ -788,8 +789,8 @@ impl OutboxConsumer {
                             .post(BusItem::Local(Signal::Dropped(dropped)));
                     }
                     drop(reserved);
-                    for message in &not_retained {
-                        limits::raise_not_retained(&consumer.node, message);
+                    for (message, shortage) in &not_retained {
+                        limits::raise_not_retained(&consumer.node, message, *shortage);
                     }
                     for (message, group) in direct {
                         let given = publish::deliver_to_member(&consumer.node, &message, &group);

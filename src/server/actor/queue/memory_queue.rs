@@ -16,9 +16,9 @@ use crate::mqtt::{Delivery, Message, Origin, QoS};
 use crate::queue::byte_limits::Usage;
 use crate::queue::{ClientQueue, End, Pop, Push, QueueLimits};
 use crate::session::LazyBox;
-use crate::signal::DropReason;
 use crate::signal::namespace::{Namespace, is_in_namespace};
 use crate::signal::shortage::Shortage;
+use crate::signal::{DropCause, DropReason};
 use crate::telemetry::RateLimited;
 
 use crate::actor::worker::fetch::RELOADED_BYTES_MIN;
@@ -84,11 +84,11 @@ impl MemoryQueue {
         local: &Local,
         (delivery, retained): (Box<Delivery>, bool),
         receiving: Receiving,
-        dropped: impl Fn(&Delivery, DropReason),
+        dropped: impl Fn(&Delivery, DropReason, Option<DropCause>),
     ) -> bool {
         let size = delivery.message.memory_bytes();
         if !self.make_room(local, &delivery, size, receiving, &dropped) {
-            drop_for_bytes(*delivery, &dropped);
+            drop_for_bytes(&delivery, &dropped);
             return false;
         }
         let qos0_before = self.queue.qos0_bytes();
@@ -106,7 +106,7 @@ impl MemoryQueue {
             return true;
         };
         self.remove(local, &delivery);
-        dropped(&delivery, reason);
+        dropped(&delivery, reason, None);
         pushed_accepted
     }
 
@@ -156,7 +156,7 @@ impl MemoryQueue {
         delivery: &Delivery,
         size: usize,
         receiving: Receiving,
-        dropped: &impl Fn(&Delivery, DropReason),
+        dropped: &impl Fn(&Delivery, DropReason, Option<DropCause>),
     ) -> bool {
         let node = local.node();
         let memory = node.memory();
@@ -206,7 +206,7 @@ impl MemoryQueue {
             };
             let Some(oldest) = oldest else { return false };
             to_free = to_free.saturating_sub(oldest.message.memory_bytes());
-            drop_for_bytes(*oldest, dropped);
+            drop_for_bytes(&oldest, dropped);
         }
         true
     }
@@ -305,7 +305,7 @@ impl MemoryQueue {
         &mut self,
         local: &Local,
         connection: u64,
-        dropped: impl Fn(&Delivery, DropReason),
+        dropped: impl Fn(&Delivery, DropReason, Option<DropCause>),
     ) {
         let node = local.node();
         if self.queue.is_empty() {
@@ -331,7 +331,7 @@ impl MemoryQueue {
                 .take(local, QoS::AtMostOnce, end)
                 .or_else(|| self.take(local, QoS::AtLeastOnce, end))
         {
-            drop_for_bytes(*lost, &dropped);
+            drop_for_bytes(&lost, &dropped);
         }
     }
 
@@ -513,12 +513,15 @@ fn is_burst(local: &Local, message: &Message) -> bool {
 }
 
 /// Reports a message that a byte limit leaves no room for.
-fn drop_for_bytes(mut delivery: Delivery, dropped: &impl Fn(&Delivery, DropReason)) {
+fn drop_for_bytes(
+    delivery: &Delivery,
+    dropped: &impl Fn(&Delivery, DropReason, Option<DropCause>),
+) {
     if delivery.qos == QoS::AtMostOnce {
-        return dropped(&delivery, DropReason::Qos0MemoryExceeded);
+        return dropped(delivery, DropReason::Qos0MemoryExceeded, None);
     }
-    delivery.message = Shortage::QueueMemory.mark(&delivery.message);
-    dropped(&delivery, DropReason::ClientMessageQueueFull);
+    let cause = DropCause::Shortage(Shortage::QueueMemory);
+    dropped(delivery, cause.reason(), Some(cause));
 }
 
 #[cfg(test)]

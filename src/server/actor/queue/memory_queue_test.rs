@@ -38,7 +38,7 @@ fn push(queue: &mut MemoryQueue, local: &Local, number: u64) -> Vec<u64> {
         SubscriptionIds::new(),
     ));
     let lost = RefCell::new(Vec::new());
-    queue.push(local, (given, false), BLOCKED, |delivery, _| {
+    queue.push(local, (given, false), BLOCKED, |delivery, _, _| {
         lost.borrow_mut().push(delivery.message.received_at_ms)
     });
     lost.into_inner()
@@ -76,7 +76,7 @@ fn thousands_of_short_queues_stay_within_the_available_memory() {
             false,
             SubscriptionIds::new(),
         );
-        queue.push(&local, (Box::new(given), false), receiving, |_, _| {})
+        queue.push(&local, (Box::new(given), false), receiving, |_, _, _| {})
     };
     let mut queues: Vec<_> = (0..2000).map(|_| MemoryQueue::default()).collect();
     for queue in &mut queues {
@@ -90,7 +90,7 @@ fn thousands_of_short_queues_stay_within_the_available_memory() {
     let mut healthy = MemoryQueue::default();
     assert!(push(&mut healthy, ready));
     for queue in &mut queues {
-        (0..STALLED_TICKS).for_each(|_| queue.tick(&local, 1, |_, _| {}));
+        (0..STALLED_TICKS).for_each(|_| queue.tick(&local, 1, |_, _, _| {}));
     }
     assert!(used(&local) <= 2 * MIB, "{}", used(&local));
     assert!(push(&mut healthy, BLOCKED));
@@ -101,7 +101,7 @@ fn a_message_counts_until_it_is_written() {
     let local = node(false);
     let mut queue = MemoryQueue::default();
     push(&mut queue, &local, 0);
-    assert_matches!(queue.pop(&local, 1, 0, |_, _| true), Pop::Deliver(_));
+    assert_matches!(queue.pop(&local, 1, 0, |_, _, _| true), Pop::Deliver(_));
     assert_eq!(
         (used(&local), queue.weight),
         (message(SIZE).size_bytes(), message(SIZE).size_bytes())
@@ -124,7 +124,7 @@ fn stalled_queues_give_memory_back_and_a_healthy_queue_gets_it() {
     for _ in 0..4 {
         stalled
             .iter_mut()
-            .for_each(|queue| queue.tick(&local, 1, |_, _| *shed.borrow_mut() += 1));
+            .for_each(|queue| queue.tick(&local, 1, |_, _, _| *shed.borrow_mut() += 1));
     }
     assert!(used(&local) <= 22 * MIB, "{}", used(&local));
     assert_eq!(
@@ -154,8 +154,8 @@ fn a_queue_is_listed_while_it_has_a_backlog() {
     assert_eq!(listed(&mut queue), []);
     (0..6).for_each(|number| drop(push(&mut queue, &local, number)));
     assert_eq!(listed(&mut queue), [(8, 47)]);
-    while queue.pop(&local, 1, 0, |_, _| true) != Pop::Empty {}
+    while queue.pop(&local, 1, 0, |_, _, _| true) != Pop::Empty {}
     assert_eq!(listed(&mut queue), []);
-    queue.tick(&local, 7, |_, _| {});
+    queue.tick(&local, 7, |_, _, _| {});
     assert!(!queue.needs_tick());
 }

@@ -46,7 +46,7 @@ use crate::replica::{
     Command, Fetch, Found, IN_FLIGHT_MAX, QueueOwner, QueueRead, State, consumer,
 };
 use crate::signal::removal::{Removal, RemovalReason};
-use crate::signal::{DropReason, Receiver};
+use crate::signal::{DropCause, DropReason, Receiver};
 
 use crate::actor::queue::fast_path::FastPath;
 use crate::actor::queue::memory_queue::{MemoryQueue, Receiving};
@@ -328,7 +328,7 @@ impl Queue {
         self.hold_if_subscribing(&delivery);
         let dropped = raise_dropped(&self.local, self.grant.as_ref());
         if self.is_retained_feed_full() {
-            return dropped(&delivery, DropReason::ClientMessageQueueFull);
+            return dropped(&delivery, DropReason::ClientMessageQueueFull, None);
         }
         let live = (!retained && self.has_retained()).then(|| {
             (
@@ -793,13 +793,14 @@ fn receiver(grant: &Grant, delivery: &Delivery) -> Receiver {
 fn raise_dropped<'a>(
     local: &'a Local,
     grant: Option<&'a Grant>,
-) -> impl Fn(&Delivery, DropReason) + 'a {
-    move |delivery, reason| {
+) -> impl Fn(&Delivery, DropReason, Option<DropCause>) + 'a {
+    move |delivery, reason, cause| {
         if let Some(grant) = grant {
-            local.node().signals.dropped(
+            local.node().signals.dropped_because(
                 delivery,
                 receiver(grant, delivery),
                 reason,
+                cause,
                 clock::wall_ms(),
             );
         }

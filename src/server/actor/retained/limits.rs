@@ -30,7 +30,7 @@ use crate::cluster::Cluster;
 use crate::mqtt::{Message, ProtocolVersion, PublishRefusal, QoS, SubscriptionIds};
 use crate::replica::ShardId;
 use crate::signal::shortage::Shortage;
-use crate::signal::{DropReason, Receiver};
+use crate::signal::{DropCause, DropReason, Receiver};
 use crate::telemetry::RateLimited;
 
 static FULL: RateLimited = RateLimited::new(Duration::from_secs(10));
@@ -60,20 +60,21 @@ pub fn reserve(node: &ServerContext, cluster: &Cluster, message: &Message) -> Ca
     reserve_growth(node, cluster, growth_by(cluster, message))
 }
 
-/// Like `reserve`, with the check of the memory. The error is the message to report.
+/// Like `reserve`, with the check of the memory. The error is `None` at a limit of retained
+/// messages.
 pub(crate) fn reserve_for_will(
     node: &ServerContext,
     cluster: &Cluster,
     will: &Arc<Message>,
-) -> Result<Reserved, Arc<Message>> {
+) -> Result<Reserved, Option<Shortage>> {
     // The Will was counted with its session, so its topic is not refused at the mark. An outbox
     // consumer has one small command at a time, so the charge need not last until that is stored.
     let item = retained_item(node, cluster, will, Need::Growth);
     node.charge(Cost::default().with_item(item))
-        .map_err(|_| Shortage::Memory.mark(will))?;
+        .map_err(|_| Some(Shortage::Memory))?;
     match reserve(node, cluster, will) {
         Capacity::There(reserved) => Ok(reserved),
-        Capacity::Full => Err(Arc::clone(will)),
+        Capacity::Full => Err(None),
     }
 }
 
@@ -227,16 +228,21 @@ pub(crate) fn removal_of_older(message: &Message) -> Arc<Message> {
 }
 
 /// Counts and signals that a message was not retained.
-pub fn raise_not_retained(node: &ServerContext, message: &Arc<Message>) {
+pub fn raise_not_retained(
+    node: &ServerContext,
+    message: &Arc<Message>,
+    shortage: Option<Shortage>,
+) {
     node.metrics
         .own
         .publish_refused(PublishRefusal::RetainedLimit);
     let lost = publish::delivery(message, message.qos, true, SubscriptionIds::new());
     let receiver = Receiver::Consumer(Receiver::RETAINED.into());
-    node.signals.dropped(
+    node.signals.dropped_because(
         &lost,
         receiver,
         DropReason::RetainedMessageLimitReached,
+        shortage.map(DropCause::Shortage),
         clock::wall_ms(),
     );
 }

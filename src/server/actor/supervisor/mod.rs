@@ -39,7 +39,6 @@ use crate::internal_client::InternalClient;
 use crate::mqtt::{GroupId, Message};
 use crate::replica::{NodeId, OutboxEvent};
 use crate::signal::namespace::{Annotation, Namespace, is_in_namespace};
-use crate::signal::shortage::Shortage;
 use crate::signal::{DropReason, Dropped, Lifecycle, Receiver, Signal};
 use crate::telemetry::{EventLog, Metrics, RateLimited};
 
@@ -112,7 +111,7 @@ impl AddonRenderer {
                 } => ("shared", name),
                 Receiver::Consumer(consumer) => ("consumer", consumer),
             };
-            let (cause, remedy) = match (Shortage::of(dropped), receiver) {
+            let (cause, remedy) = match (dropped.shortage(), receiver) {
                 (Some(shortage), _) => (shortage.detail(), shortage.remedy()),
                 (None, Receiver::Consumer(_)) => (
                     "its destination is too slow or cannot be reached",
@@ -475,6 +474,7 @@ mod tests {
                     qos,
                     receiver: receiver(),
                     reason,
+                    cause: None,
                     at_ms: 0,
                     rendered: rendered(),
                 }),

@@ -35,7 +35,7 @@ impl Observer for Losses {
 
 fn loss_of(signal: &Signal) -> Option<Loss> {
     let (message, receiver, shortage) = match signal {
-        Signal::Dropped(it) => (&it.message, &it.receiver, Shortage::of(it)),
+        Signal::Dropped(it) => (&it.message, &it.receiver, it.shortage()),
         Signal::Expired(it) => (&it.message, &it.receiver, None),
         Signal::Lifecycle(_) | Signal::Dead(_) => return None,
     };

@@ -1,4 +1,4 @@
-//! Tests of messages whose publisher has set the user property that marks the cause of a drop.
+//! Tests of the causes of drops, and of publishers that claim one in a user property.
 
 use std::sync::Arc;
 
@@ -7,21 +7,19 @@ use crate::mqtt::Message;
 use crate::replica::command::Command;
 use crate::replica::event::Event;
 use crate::replica::outbox::OutboxEvent;
+use crate::replica::records::encode;
 use crate::replica::since;
 use crate::replica::testing::{message, to_session};
-use crate::signal::removal::RemovalReason;
 use crate::signal::shortage::Shortage;
-use crate::signal::{DropReason, Dropped, withheld};
+use crate::signal::{DROP_DETAIL, DropCause, DropReason, Dropped};
 
 const FULL: DropReason = DropReason::ClientMessageQueueFull;
 
-/// A message with the same property as `marked`, as a publisher would send it.
-fn forged(marked: &Message) -> Arc<Message> {
-    let mut sent = marked.clone();
-    for (name, _) in &mut sent.user_properties {
-        *name = name.to_string().into();
-    }
-    Arc::new(sent)
+fn with_details(details: &[&str]) -> Arc<Message> {
+    let mut sent = message("t");
+    let properties = details.iter().map(|it| (DROP_DETAIL.into(), (*it).into()));
+    Arc::make_mut(&mut sent).user_properties.extend(properties);
+    sent
 }
 
 /// Sends a message to the two full queues of a shard.
@@ -47,45 +45,68 @@ fn drops(version: u16, message: Arc<Message>) -> Vec<Dropped> {
 
 #[test]
 fn a_shard_reports_the_true_reason_from_version_11() {
-    let sent = forged(&Shortage::Disk.mark(&message("t")));
-    for (version, expected) in [
-        (since::ESCAPED_DROP_DETAILS - 1, "Disk Full"),
-        (since::ESCAPED_DROP_DETAILS, FULL.text()),
-    ] {
-        let drops = drops(version, Arc::clone(&sent));
+    let claimed = Shortage::Disk.detail();
+    let cases: [(_, _, &[&str]); 2] = [
+        (since::ESCAPED_DROP_DETAILS - 1, "Disk Full", &[claimed]),
+        (
+            since::ESCAPED_DROP_DETAILS,
+            FULL.text(),
+            &[claimed, FULL.text()],
+        ),
+    ];
+    for (version, expected, stored) in cases {
+        let drops = drops(version, with_details(&[claimed]));
         let reasons: Vec<_> = drops.iter().map(Dropped::reason_text).collect();
         assert_eq!(reasons, [expected; 2]);
-        assert!(Arc::ptr_eq(&drops[0].message, &drops[1].message));
+        assert!(encode(&drops[0]).starts_with(&encode(&with_details(stored))));
     }
 }
 
 #[test]
-fn a_node_reports_only_the_marks_that_it_has_added() {
+fn the_reports_of_a_broadcast_share_the_publishers_message() {
+    let sent = with_details(&[Shortage::Disk.detail()]);
+    let drops = drops(since::ESCAPED_DROP_DETAILS, Arc::clone(&sent));
+    let is_shared = drops.iter().map(|it| Arc::ptr_eq(&it.message, &sent));
+    assert!(is_shared.eq([true; 2]));
+}
+
+#[test]
+fn a_publishers_detail_changes_no_reason_and_is_not_the_last() {
     let plain = drops(since::ESCAPED_DROP_DETAILS, message("t")).remove(0);
-    assert_eq!(plain.message, message("t"));
-    let reported = |message, reason| {
-        let mut dropped = Dropped {
-            message,
-            reason,
-            ..plain.clone()
-        };
-        dropped.escape_foreign_mark();
-        dropped.reason_text()
+    assert_eq!((&plain.message, plain.detail()), (&message("t"), None));
+    let causes = || {
+        Shortage::ALL
+            .map(DropCause::Shortage)
+            .into_iter()
+            .chain([DropCause::Withheld])
     };
-    let marked = Shortage::ALL.map(|shortage| shortage.mark(&message("t")));
-    for marked in marked.into_iter().chain([withheld::marked(message("t"))]) {
-        let sent = forged(&marked);
+    let with_cause = |cause: DropCause| Dropped {
+        reason: cause.reason(),
+        cause: Some(cause),
+        ..plain.clone()
+    };
+    for claimed in causes().map(with_cause) {
+        let message = with_details(&[claimed.detail().unwrap()]);
         for reason in [
             FULL,
             DropReason::RetainedMessageLimitReached,
-            withheld::REASON,
+            DropCause::Withheld.reason(),
         ] {
-            assert_eq!(reported(Arc::clone(&sent), reason), reason.text());
+            let dropped = Dropped {
+                message: Arc::clone(&message),
+                reason,
+                ..plain.clone()
+            };
+            assert_eq!(dropped.reason_text(), reason.text());
+            assert_eq!(dropped.detail(), Some(reason.text()));
         }
-        assert_eq!(reported(Shortage::Disk.mark(&sent), FULL), "Disk Full");
-        assert_eq!(
-            reported(withheld::marked(sent), withheld::REASON),
-            RemovalReason::PermissionWithdrawn.text()
-        );
+        for honest in causes().map(with_cause) {
+            let dropped = Dropped {
+                message: Arc::clone(&message),
+                ..honest.clone()
+            };
+            assert_eq!(dropped.reason_text(), honest.reason_text());
+            assert_eq!(dropped.detail(), honest.detail());
+        }
     }
 }

@@ -14,8 +14,7 @@ use crate::replica::records::QueueOwner;
 use crate::replica::since;
 use crate::replica::state::State;
 use crate::signal::shortage::Shortage;
-use crate::signal::withheld::DROP_DETAIL;
-use crate::signal::{DropReason, Receiver};
+use crate::signal::{DROP_DETAIL, DropReason, Receiver};
 use crate::tenant;
 
 impl State {
@@ -186,7 +185,7 @@ impl State {
             Pushed::Queued => Vec::new(),
             Pushed::QueuedInstead { discarded } => discarded,
             Pushed::Refused => {
-                self.report_queue_drop(
+                self.report_dropped(
                     scope,
                     message.clone(),
                     qos,
@@ -214,7 +213,7 @@ impl State {
             self.sessions
                 .forget_assigned(&owner, slot.seq(), &mut self.dirty);
             if let Some(message) = self.message_to_report(scope, &owner, slot) {
-                self.report_queue_drop(
+                self.report_dropped(
                     scope,
                     message,
                     qos,
@@ -224,21 +223,6 @@ impl State {
             }
         }
         scope.shortage = None;
-    }
-
-    /// Like `report_dropped`, for a message that may end with a publisher's user property.
-    fn report_queue_drop(
-        &mut self,
-        scope: &mut Scope,
-        mut message: Arc<Message>,
-        qos: QoS,
-        receiver: Receiver,
-        reason: DropReason,
-    ) {
-        if self.rules.has(since::ESCAPED_DROP_DETAILS) {
-            message = scope.escape(message, reason);
-        }
-        self.report_dropped(scope, message, qos, receiver, reason);
     }
 
     fn charge_newest_entry(&mut self, tenant: &str, owner: QueueOwner) {
@@ -315,7 +299,7 @@ impl State {
                             .user_properties
                             .push((ByteString::from_static(DROP_DETAIL), detail.into()));
                     }
-                    self.report_queue_drop(scope, message, qos, receiver, reason);
+                    self.report_dropped(scope, message, qos, receiver, reason);
                 }
             }
         }

@@ -38,7 +38,7 @@ fn causes(events: &[Event]) -> Vec<Option<Shortage>> {
         let OutboxEvent::Dropped(dropped) = &**event else {
             return None;
         };
-        Some(Shortage::of(dropped))
+        Some(dropped.shortage())
     };
     events.iter().filter_map(cause).collect()
 }

@@ -13,8 +13,8 @@ use crate::replica::queues::QueueStep;
 use crate::replica::records::QueueOwner;
 use crate::replica::state::State;
 use crate::signal::namespace::{Namespace, is_in_namespace};
-use crate::signal::refused_delivery::{DeliveryRefusal, REASON};
-use crate::signal::{Dropped, Receiver, RenderedOnce};
+use crate::signal::refused_delivery::DeliveryRefusal;
+use crate::signal::{DropCause, Dropped, Receiver, RenderedOnce};
 
 impl State {
     /// See `Extension::DropRefused`. For its queue, the entry counts as completed, because the
@@ -57,11 +57,13 @@ impl State {
         if is_in_namespace(&message.topic, Namespace::Dropped) {
             message = Arc::new(without_content(&message));
         }
+        let cause = DropCause::Refused(Box::new(refusal.clone()));
         let dropped = Dropped {
-            message: refusal.mark(message),
+            message,
             qos,
             receiver,
-            reason: REASON,
+            reason: cause.reason(),
+            cause: Some(cause),
             at_ms: scope.now_ms,
             rendered: RenderedOnce::default(),
         };

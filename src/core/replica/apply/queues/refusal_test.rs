@@ -34,7 +34,10 @@ fn reports(bench: &mut Bench, command: Extension) -> Vec<(Receiver, (DeliveryRef
         };
         Some((
             dropped.receiver.clone(),
-            DeliveryRefusal::split(dropped).unwrap(),
+            (
+                dropped.refusal().unwrap().clone(),
+                Message::clone(&dropped.message),
+            ),
         ))
     };
     let (_, events) = bench.run(command.into());

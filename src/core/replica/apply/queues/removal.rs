@@ -14,7 +14,7 @@ use crate::replica::sessions::{is_internal, reported};
 use crate::replica::state::{State, queue_mut};
 use crate::signal::namespace::{Annotation, Namespace, is_in_namespace};
 use crate::signal::removal::{Removal, RemovalReason};
-use crate::signal::{DropReason, Receiver, withheld};
+use crate::signal::{DropCause, DropReason, Receiver};
 
 /// One `EndGroup` or `DropExcess` removes this many entries, or ends with the one that reaches this
 /// many bytes. Changing either needs a new cluster version.
@@ -152,7 +152,7 @@ impl State {
     ) {
         let steps: Vec<_> = seqs
             .iter()
-            .map(|seq| (*seq, QueueStep::Dropped(withheld::REASON)))
+            .map(|seq| (*seq, QueueStep::Dropped(DropCause::Withheld.reason())))
             .collect();
         scope.withholds = true;
         acknowledge(self, scope, &steps);

@@ -4,15 +4,12 @@
 //! whoever has queued the message. A message that fails it is dropped and reported, unless another
 //! member of its shared subscription can take it.
 
-use std::sync::Arc;
-
 use crate::actor::client::Client;
 use crate::actor::findings::Kind;
 use crate::actor::shared;
 use crate::mqtt::{Delivery, GroupId, QoS, ReasonCode, Source, SubscriptionFilter};
-use crate::replica::command::QueueStep;
 use crate::replica::{Extension, State};
-use crate::signal::withheld;
+use crate::signal::DropCause;
 
 impl Client {
     /// Returns a delivery from a queue, unless the client may not read it. The caller must delay it
@@ -111,7 +108,6 @@ impl Client {
 
     #[cold]
     fn withhold(&mut self, delivery: Delivery) {
-        let step = QueueStep::Dropped(withheld::REASON);
         match &delivery.source {
             Source::Queue { .. } if self.disconnect_if_assigned() => {}
             Source::Queue { seq } => {
@@ -126,14 +122,7 @@ impl Client {
                 shared::withhold(self.local.node(), group.clone(), *seq, self.connection);
             }
             Source::Local | Source::Member { .. } => {
-                let message = withheld::marked(Arc::clone(&delivery.message));
-                self.not_delivered(
-                    &Delivery {
-                        message,
-                        ..delivery
-                    },
-                    step,
-                );
+                self.drop_unstored(&delivery, DropCause::Withheld)
             }
         }
     }

@@ -14,10 +14,10 @@ use crate::actor::mailbox::clock;
 use crate::actor::memory::buffers::Share;
 use crate::actor::{publish, shared};
 use crate::mqtt::{Delivery, GroupId, Message, Origin, QoS, Source, SubscriptionIds};
-use crate::replica::command::QueueStep;
 use crate::replica::{Command, Extension, marked_without_content};
 use crate::session::{AckOutcome, KeptMemory, RefusedDelivery};
-use crate::signal::refused_delivery::{DeliveryRefusal, REASON};
+use crate::signal::refused_delivery::DeliveryRefusal;
+use crate::signal::{DropCause, Receiver};
 
 /// The topic in the report of a message that was not kept.
 const UNKNOWN_TOPIC: &str = "troupemq-unknown";
@@ -79,10 +79,9 @@ impl Client {
         match source {
             Source::Local | Source::Member { .. } => {
                 let message = refused.message.unwrap_or_else(unknown_message);
-                let message = refused.refusal.mark(message);
                 let delivery =
                     publish::delivery(&message, refused.qos, false, SubscriptionIds::new());
-                self.not_delivered(&delivery, QueueStep::Dropped(REASON));
+                self.drop_unstored(&delivery, DropCause::Refused(Box::new(refused.refusal)));
             }
             Source::Queue { seq } => {
                 self.outbound.completed += 1;
@@ -98,6 +97,27 @@ impl Client {
                 }
             }
         }
+    }
+
+    /// Like `not_delivered`, for a message of the queue in memory whose drop has a cause.
+    pub(super) fn drop_unstored(&mut self, delivery: &Delivery, cause: DropCause) {
+        self.outbound.completed += u32::from(delivery.qos != QoS::AtMostOnce);
+        let Some(identity) = &self.identity else {
+            return;
+        };
+        let client = identity.client().clone();
+        let receiver = match &delivery.source {
+            Source::Member { group } => Receiver::member(group.full(), client),
+            _ => Receiver::Client(client),
+        };
+        let signals = &self.local.node().signals;
+        signals.dropped_because(
+            delivery,
+            receiver,
+            cause.reason(),
+            Some(cause),
+            clock::wall_ms(),
+        );
     }
 
     fn drop_command(

@@ -10,7 +10,9 @@ use parking_lot::Mutex;
 use crate::actor::memory::buffers::payloads::{PayloadHolders, PayloadKey};
 use crate::mqtt::{Delivery, Message};
 use crate::replica::{OutboxEvent, consumer};
-use crate::signal::{Dead, DropReason, Dropped, Expired, Receiver, RenderedOnce, Signal};
+use crate::signal::{
+    Dead, DropCause, DropReason, Dropped, Expired, Receiver, RenderedOnce, Signal,
+};
 use crate::telemetry::{AddonCounter, Metrics, RateLimited};
 
 /// The most signals that may wait for the supervisor, or for their messages to be stored.
@@ -117,13 +119,10 @@ impl SignalBus {
         self.overflowed.load(Ordering::Relaxed)
     }
 
-    pub fn post(&self, mut item: BusItem) {
+    pub fn post(&self, item: BusItem) {
         let Some(listener) = self.listener.get() else {
             return;
         };
-        if let BusItem::Local(Signal::Dropped(dropped)) = &mut item {
-            dropped.escape_foreign_mark();
-        }
         // Outbox items are bounded by the log's pace and must reach local clients, so only local
         // signals are dropped.
         if let BusItem::Local(signal) = &item {
@@ -165,12 +164,25 @@ impl SignalBus {
 
     /// Signals that a delivery was dropped.
     pub fn dropped(&self, delivery: &Delivery, receiver: Receiver, reason: DropReason, at_ms: u64) {
+        self.dropped_because(delivery, receiver, reason, None, at_ms);
+    }
+
+    /// Like `dropped`, with `Dropped::cause`.
+    pub fn dropped_because(
+        &self,
+        delivery: &Delivery,
+        receiver: Receiver,
+        reason: DropReason,
+        cause: Option<DropCause>,
+        at_ms: u64,
+    ) {
         let message = Arc::clone(&delivery.message);
         self.post(BusItem::Local(Signal::Dropped(Dropped {
             message,
             qos: delivery.qos,
             receiver: consumer::reported(receiver),
             reason,
+            cause,
             at_ms,
             rendered: RenderedOnce::default(),
         })));
