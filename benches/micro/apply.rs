@@ -197,6 +197,6 @@ fn enqueue(client: usize, message: &Arc<Message>) -> Command {
     };
     Command::Enqueue {
         message: Arc::clone(message),
-        targets: vec![target],
+        targets: vec![target].into(),
     }
 }

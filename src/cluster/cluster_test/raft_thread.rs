@@ -151,9 +151,12 @@ fn leases_are_renewed_while_every_node_applies_a_broadcast_to_100_000_queues() {
         queue_limit: 10,
         discard_oldest: false,
     };
-    let targets = (0..100_000).map(target).collect();
+    let targets: Vec<_> = (0..100_000).map(target).collect();
     let gate = trio.hooks.gate.write();
-    let broadcast = Command::Enqueue { message, targets };
+    let broadcast = Command::Enqueue {
+        message,
+        targets: targets.into(),
+    };
     let cluster = &trio.nodes[0].cluster;
     // The submission may time out on a busy machine, but its entry is applied all the same.
     let _submitted = cluster.submit(SHARD, broadcast);

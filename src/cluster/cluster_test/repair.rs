@@ -30,7 +30,13 @@ async fn enqueue(node: &TestNode, topic: &str) {
         discard_oldest: false,
     }];
     node.cluster
-        .submit(SHARD, Command::Enqueue { message, targets })
+        .submit(
+            SHARD,
+            Command::Enqueue {
+                message,
+                targets: targets.into(),
+            },
+        )
         .await
         .unwrap();
 }

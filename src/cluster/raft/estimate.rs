@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::mqtt::{GroupId, Message, SubscriptionFilter};
-use crate::replica::{Command, Target};
+use crate::replica::{Command, Target, Targets};
 
 /// Limits of one log entry: commands, and approximate bytes.
 pub const COMMANDS_MAX: usize = 512;
@@ -144,13 +144,14 @@ fn group_bytes(group: &GroupId) -> usize {
     group.share.len() + group.filter.len()
 }
 
-fn targets_bytes(targets: &[Target]) -> usize {
+fn targets_bytes(targets: &Targets) -> usize {
     let target = |target: &Target| match target {
         Target::Session { client, .. } => client.len(),
         Target::Group { group, .. } | Target::Returned { group } => group_bytes(group),
         Target::Member { client, group, .. } => client.len() + group_bytes(group),
     };
-    targets.iter().map(|t| FIXED + target(t)).sum()
+    let parts = usize::from(targets.dropped.is_some()) + usize::from(targets.options.is_some());
+    parts * FIXED + targets.iter().map(|t| FIXED + target(t)).sum::<usize>()
 }
 
 #[cfg(test)]

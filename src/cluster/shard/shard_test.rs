@@ -181,7 +181,7 @@ impl Rig {
         };
         self.apply(Command::Enqueue {
             message: message(topic),
-            targets: vec![target],
+            targets: vec![target].into(),
         })
         .await
     }
@@ -369,7 +369,7 @@ async fn eight_new_queue_entries_count_as_one_record_towards_a_write() {
         };
         Command::Enqueue {
             message: message("t"),
-            targets: vec![target],
+            targets: vec![target].into(),
         }
     };
     rig.apply(enqueue()).await.unwrap();

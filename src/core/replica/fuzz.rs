@@ -147,8 +147,8 @@ impl World {
                         ordinal: 1,
                     },
                     enqueue: vec![
-                        (message.clone(), targets(draw)),
-                        (self.message(draw), targets(draw)),
+                        (message.clone(), targets(draw).into()),
+                        (self.message(draw), targets(draw).into()),
                     ],
                     retain: draw.maybe(|_| message.clone()).into_iter().collect(),
                     republish: draw.maybe(|_| message).into_iter().collect(),
@@ -156,7 +156,7 @@ impl World {
             }
             _ => Command::Enqueue {
                 message,
-                targets: targets(draw),
+                targets: targets(draw).into(),
             },
         };
         let Cut::Large { command, body } = cut(command) else {
@@ -409,7 +409,7 @@ impl World {
             },
             6 | 7 => Command::Enqueue {
                 message: self.message(draw),
-                targets: targets(draw),
+                targets: targets(draw).into(),
             },
             8 => Command::Receive {
                 connection: self.connection(&client, draw),
@@ -631,7 +631,7 @@ impl World {
                 index: from.index + 1,
                 ordinal: 1,
             },
-            enqueue: vec![(self.message(draw), targets(draw))],
+            enqueue: vec![(self.message(draw), targets(draw).into())],
             retain: draw.maybe(|draw| self.message(draw)).into_iter().collect(),
             republish: draw.maybe(|draw| self.message(draw)).into_iter().collect(),
         }))

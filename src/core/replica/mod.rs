@@ -48,7 +48,7 @@ pub mod time;
 pub use apply::ExpiryBatch;
 pub use command::{
     Batch, Command, CommandOption, ConnectCommand, Extension, Identity, Proposal, RoutingOptions,
-    Subject, Target,
+    Subject, Target, Targets,
 };
 
 pub use event::{Event, OutboxEvent, Outcome, Position};

@@ -233,7 +233,7 @@ impl Bench {
     pub(super) fn enqueue(&mut self, client: &str, message: &Arc<Message>) -> Vec<Event> {
         self.run(Command::Enqueue {
             message: message.clone(),
-            targets: vec![to_session(client)],
+            targets: vec![to_session(client)].into(),
         })
         .1
     }

@@ -112,7 +112,7 @@ mod tests {
             let message = expiring("t", Some(60), wall_ms);
             let enqueue = Command::Enqueue {
                 message: message.clone(),
-                targets: vec![to_session("c")],
+                targets: vec![to_session("c")].into(),
             };
             for mut command in [
                 enqueue,

@@ -27,7 +27,7 @@ use crate::actor::mailbox::clock;
 use crate::actor::publish;
 use crate::cluster::Cluster;
 use crate::mqtt::{GroupId, Message, QoS, SubscriptionIds};
-use crate::replica::command::TakeCommand;
+use crate::replica::command::{TakeCommand, Targets};
 use crate::replica::consumer::{self, Checkpoint};
 use crate::replica::ids::limit_factor;
 use crate::replica::presence_read::Start;
@@ -58,7 +58,7 @@ enum Owner {
 
 /// By `key`. An empty list stands for a snapshot that has begun.
 type Positions = BTreeMap<u64, Vec<u64>>;
-type Messages = Vec<(Arc<Message>, Vec<Target>)>;
+type Messages = Vec<(Arc<Message>, Targets)>;
 
 struct Fed {
     owner: Owner,
@@ -291,8 +291,8 @@ impl Leader<'_> {
                         .filter_map(|state| render::message(self.node, state, page.retain, now_ms))
                     {
                         bytes += message.size_bytes() + owner.name_bytes();
-                        let targets = owner.target(self.node, &message).into_iter().collect();
-                        messages.push((message, targets));
+                        let targets = Vec::from_iter(owner.target(self.node, &message));
+                        messages.push((message, targets.into()));
                     }
                     served.insert(owner.clone());
                     self.turn = key;

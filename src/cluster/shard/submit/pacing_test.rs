@@ -59,7 +59,7 @@ fn take(origin: Origin) -> Command {
         source: ShardId(0),
         from: Position::default(),
         to: Position::default(),
-        enqueue: vec![(message, Vec::new())],
+        enqueue: vec![(message, Vec::new().into())],
         retain: Vec::new(),
         republish: Vec::new(),
     }))

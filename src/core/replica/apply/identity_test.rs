@@ -4,6 +4,7 @@ use crate::mqtt::QoS;
 use crate::replica::channel::{ChannelCommand, ChannelKey, Pattern};
 use crate::replica::command::{
     Command, CommandOption, ConnectCommand, Extension, Identity, RoutingOptions, Subject, Target,
+    Targets,
 };
 use crate::replica::event::Outcome;
 use crate::replica::ids::ConnectionRef;
@@ -113,11 +114,11 @@ fn a_command_for_a_shared_queue_does_not_change_the_next_one() {
     };
     let create = |bench: &mut Bench| {
         bench.run(remove.clone());
-        let targets = vec![Target::Group {
+        let targets = Targets::from(vec![Target::Group {
             group: group("g", "t"),
             queue_limit: 10,
             discard_oldest: false,
-        }];
+        }]);
         bench.run(Command::Enqueue {
             message: message("t"),
             targets,
@@ -150,12 +151,11 @@ fn a_message_reaches_a_resumed_session_but_not_the_next_one() {
     configure(&mut bench);
     bench.connect(connect("c", on(1, 1, 1)));
     bench.connect(connect("resumed", on(1, 1, 2)));
-    let mut targets = vec![to_session("c"), to_session("resumed")];
-    RoutingOptions {
+    let mut targets = Targets::from(vec![to_session("c"), to_session("resumed")]);
+    targets.options = Some(RoutingOptions {
         newest_session: bench.index,
         is_burst: false,
-    }
-    .append_to(&mut targets);
+    });
     let late = Command::Enqueue {
         message: message("t"),
         targets,
@@ -182,12 +182,11 @@ fn the_encodings_never_change() {
     };
     assert_eq!(encode(&with), [1, 12, 1, 0, 1, 1, b'c', 7, 14, 0, 0]);
 
-    let mut targets = Vec::new();
-    RoutingOptions {
+    let mut targets = Targets::default();
+    targets.options = Some(RoutingOptions {
         newest_session: 7,
         is_burst: true,
-    }
-    .append_to(&mut targets);
+    });
     assert_eq!(encode(&targets), [1, 1, 0, 0, 0, 1, 2, 0, 7, 0]);
 
     let lifetime = Lifetime {

@@ -89,7 +89,7 @@ fn enqueue(topic: &str) -> Command {
     };
     Command::Enqueue {
         message: large(topic, LARGE),
-        targets: vec![to_session("a"), to_session("b"), group],
+        targets: vec![to_session("a"), to_session("b"), group].into(),
     }
 }
 
@@ -139,8 +139,8 @@ fn a_payload_that_several_messages_of_a_command_share_travels_once() {
             ordinal: 1,
         },
         enqueue: vec![
-            (shared("q"), vec![to_session("a")]),
-            (message("small"), vec![to_session("a")]),
+            (shared("q"), vec![to_session("a")].into()),
+            (message("small"), vec![to_session("a")].into()),
         ],
         retain: vec![shared("r")],
         republish: vec![shared("$dead/r")],
@@ -166,7 +166,7 @@ fn a_payload_that_several_messages_of_a_command_share_travels_once() {
     );
     // Of two payloads the second stays where it is.
     let take = TakeCommand {
-        enqueue: vec![(shared("q"), Vec::new()), (one, Vec::new())],
+        enqueue: vec![(shared("q"), Vec::new().into()), (one, Vec::new().into())],
         ..*take
     };
     let Cut::Large {
@@ -263,7 +263,7 @@ fn a_message_without_receivers_leaves_no_payload() {
     let mut stored = BTreeMap::new();
     for command in parts(Command::Enqueue {
         message: large("t", LARGE),
-        targets: vec![to_session("nobody")],
+        targets: vec![to_session("nobody")].into(),
     }) {
         bench.run(command);
     }
@@ -507,7 +507,7 @@ impl Driver {
                         index: self.index + 1,
                         ordinal: 1,
                     },
-                    enqueue: vec![(large(&topic, LARGE), vec![to_session("a")])],
+                    enqueue: vec![(large(&topic, LARGE), vec![to_session("a")].into())],
                     retain: Vec::new(),
                     republish: Vec::new(),
                 };
@@ -573,7 +573,7 @@ impl Driver {
             Op::Small { node } => {
                 let small = Command::Enqueue {
                     message: message("small"),
-                    targets: vec![to_session("b")],
+                    targets: vec![to_session("b")].into(),
                 };
                 self.proposal(*node, vec![small])
             }

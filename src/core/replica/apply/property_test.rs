@@ -321,7 +321,7 @@ impl Driver {
                 let targets = vec![target; usize::from(*count)];
                 Command::Enqueue {
                     message: expiring("t", *expiry_s, self.now_ms),
-                    targets,
+                    targets: targets.into(),
                 }
             }
             Op::EnqueueGroup {
@@ -337,7 +337,7 @@ impl Driver {
                 let targets = vec![target; usize::from(*count)];
                 Command::Enqueue {
                     message: expiring("t", *expiry_s, self.now_ms),
-                    targets,
+                    targets: targets.into(),
                 }
             }
             Op::EnqueueMember {
@@ -354,7 +354,7 @@ impl Driver {
                 let targets = vec![target; usize::from(*count)];
                 Command::Enqueue {
                     message: expiring("t", *expiry_s, self.now_ms),
-                    targets,
+                    targets: targets.into(),
                 }
             }
             Op::Declare { node, declared } => Command::Declare(DeclareCommand {
@@ -371,7 +371,8 @@ impl Driver {
                 message: expiring("t", None, self.now_ms),
                 targets: vec![Target::Returned {
                     group: group("g", "t"),
-                }],
+                }]
+                .into(),
             },
             Op::Receive { client, packet_id } => Command::Receive {
                 client: name(*client),
@@ -469,7 +470,7 @@ impl Driver {
                         index: from.index + 1,
                         ordinal: 1,
                     },
-                    enqueue: vec![(expiring("taken", None, self.now_ms), vec![target])],
+                    enqueue: vec![(expiring("taken", None, self.now_ms), vec![target].into())],
                     retain: vec![expiring("r", Some(3), self.now_ms)],
                     republish: vec![expiring("$dead/t", None, self.now_ms)],
                 }))

@@ -2,7 +2,7 @@
 
 use super::scope::Scope;
 use crate::mqtt::{Message, ReasonCode, topic_filter};
-use crate::replica::command::{Command, PartCommand, RoutingOptions, Target};
+use crate::replica::command::{Command, PartCommand, Target};
 use crate::replica::event::Outcome;
 use crate::replica::ids::Incarnation;
 use crate::replica::large_payload::messages_mut;
@@ -73,11 +73,7 @@ impl State {
         }
         if let Command::Enqueue { message, targets } = &mut command {
             // Subscriptions may have changed during the upload.
-            targets.retain(|target| {
-                RoutingOptions::of(target).is_some()
-                    || target.shortage().is_some()
-                    || self.still_subscribed(target, message)
-            });
+            targets.retain(|target| self.still_subscribed(target, message));
         }
         if matches!(command, Command::Part(_) | Command::Whole { .. }) {
             return Outcome::Refused(ReasonCode::UnspecifiedError);

@@ -87,7 +87,7 @@ fn a_shared_payload_is_exported_once_and_arriving_messages_end_their_queue() {
     let large = with_payload(&message("large"), vec![7; 600 * 1024].into());
     bench.run(Command::Enqueue {
         message: large.clone(),
-        targets: vec![to_session("a"), to_session("b")],
+        targets: vec![to_session("a"), to_session("b")].into(),
     });
     let items = export(&mut bench, &[(message("late"), to_session("a"))]);
 
@@ -324,7 +324,7 @@ fn a_restored_shared_queue_waits_until_it_gets_a_new_message() {
     }];
     bench.run(Command::Enqueue {
         message: message("t"),
-        targets,
+        targets: targets.into(),
     });
     assert!(!bench.state.waits_for_member(&group));
 }

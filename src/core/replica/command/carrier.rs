@@ -17,7 +17,7 @@
 //! | The payload of a retained copy, which an `Extension` cannot upload | `QueueRetained` of `ConnectionRef::OPERATOR` | The only message has the payload, and its Correlation Data is the digest. |
 //!
 //! Do not add a row. A new command is a variant of `Extension`, and a new fact is a
-//! `CommandOption`. Only the options of queued messages have their own encoding (`routing_options`).
+//! `CommandOption`.
 
 use std::sync::Arc;
 

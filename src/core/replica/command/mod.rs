@@ -26,14 +26,14 @@ mod carrier_test;
 mod extension;
 mod identity;
 pub(super) mod restore;
-mod routing_options;
+mod targets;
 
 pub use crate::replica::queues::QueueStep;
 pub use crate::replica::sessions::{SubscriptionRecord, WillRecord};
 pub(super) use carrier::{Operation, carries_node_condition};
 pub use extension::{CommandOption, Extension};
 pub use identity::{Identity, Subject};
-pub use routing_options::RoutingOptions;
+pub use targets::{DroppedTargets, RoutingOptions, Target, Targets};
 
 /// One Raft entry: the commands that arrived while the previous entry was in flight.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -104,7 +104,7 @@ pub enum Command {
     /// or `Refused` if a full queue rejects it (`StoredLimits::reject`). The others still get it.
     Enqueue {
         message: Arc<Message>,
-        targets: Vec<Target>,
+        targets: Targets,
     },
     /// A QoS 2 PUBLISH from a persistent session. Stores the Packet Identifier and, unless it is a
     /// resend, appends the message to the outbox for all shards. `dead` means that the publisher's
@@ -417,39 +417,6 @@ impl TakeOver {
     }
 }
 
-/// A receiver of a queued message.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub enum Target {
-    /// A session's queue. Ignored if the session no longer exists.
-    Session {
-        client: ByteString,
-        qos: QoS,
-        /// RETAIN as it will be sent.
-        retain: bool,
-        subscription_ids: SubscriptionIds,
-        /// A retained message sent at subscribe time. These have a separate limit.
-        retained_origin: bool,
-    },
-    /// A shared subscription's queue, created if needed. The receiving member's subscription
-    /// options are applied later.
-    Group {
-        group: GroupId,
-        queue_limit: u32,
-        discard_oldest: bool,
-    },
-    /// The session queue of the member that a shared message was assigned to. The message returns
-    /// to the group if the member cannot take it.
-    Member {
-        client: ByteString,
-        group: GroupId,
-        retain: bool,
-        subscription_ids: SubscriptionIds,
-    },
-    /// A shared subscription's queue, for a message that was assigned but never sent. The queue
-    /// limit does not apply.
-    Returned { group: GroupId },
-}
-
 /// The assignment of a shared queue's entry to one member.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Assignment {
@@ -468,7 +435,7 @@ pub struct TakeCommand {
     pub from: Position,
     pub to: Position,
     /// Messages with receivers in this shard, in outbox order.
-    pub enqueue: Vec<(Arc<Message>, Vec<Target>)>,
+    pub enqueue: Vec<(Arc<Message>, Targets)>,
     /// Messages with RETAIN whose topic this shard owns.
     pub retain: Vec<Arc<Message>>,
     /// Messages for this shard's own outbox: add-on messages about events that had no subscriber.

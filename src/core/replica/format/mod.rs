@@ -6,6 +6,7 @@
 
 mod drop;
 mod facts;
+mod targets;
 
 #[cfg(test)]
 mod pinned_test;

@@ -178,7 +178,8 @@ fn shared_queues() -> Store {
                     group: group("g", &filter),
                     queue_limit: 1000,
                     discard_oldest: false,
-                }],
+                }]
+                .into(),
             });
         }
     })

@@ -351,7 +351,7 @@ fn command(bench: &Bench, client: &str, (kind, a, b): (u8, u8, u8)) -> Command {
             };
             Command::Enqueue {
                 message: message("t"),
-                targets: vec![to_session(&receiver)],
+                targets: vec![to_session(&receiver)].into(),
             }
         }
         11 => Command::Acknowledge {

@@ -277,7 +277,7 @@ fn reports_carry_the_whole_message_of_entries_that_are_on_disk() {
     };
     bench.run(Command::Enqueue {
         message: message("shared"),
-        targets: vec![target],
+        targets: vec![target].into(),
     });
     disk.write(&mut bench.state);
     assert!(
@@ -315,7 +315,7 @@ fn many_of_a_queue_in_one_entry_of_the_log_are_read_in_ranges() {
     let commands = (0..500)
         .map(|_| Command::Enqueue {
             message: message("new"),
-            targets: vec![to_session("c")],
+            targets: vec![to_session("c")].into(),
         })
         .collect();
     let dropped = outbox_of(&bench.apply_from(5, 1, commands).events);
@@ -358,7 +358,7 @@ fn entries_read_ahead_are_not_used_for_a_later_queue() {
     };
     let enqueue = |topic: &str| Command::Enqueue {
         message: message(topic),
-        targets: vec![to_session("c")],
+        targets: vec![to_session("c")].into(),
     };
     let commands = vec![
         enqueue("x"),
@@ -476,7 +476,7 @@ fn a_large_payload_is_shared_while_in_use_and_leaves_memory_with_its_last_messag
     };
     let command = Command::Enqueue {
         message: large,
-        targets: vec![to_session("c"), target],
+        targets: vec![to_session("c"), target].into(),
     };
     let Cut::Large { command, body } = cut(command) else {
         panic!("it is large")

@@ -44,7 +44,7 @@ fn full() -> Bench {
     let queued = expiring("t", Some(60), bench.now_ms);
     bench.run(Command::Enqueue {
         message: queued,
-        targets,
+        targets: targets.into(),
     });
     bench.run(Command::Retain {
         message: expiring("r", Some(30), bench.now_ms),

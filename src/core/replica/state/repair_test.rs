@@ -59,7 +59,7 @@ fn replica(topic: &str, target: Target) -> Bench {
     bench.run(disconnect("c", on(1, 1, 1), false));
     bench.run(Command::Enqueue {
         message: expiring(topic, Some(1), bench.now_ms),
-        targets: vec![target],
+        targets: vec![target].into(),
     });
     disk.write(&mut bench.state);
     bench.state = disk.load(0);
@@ -198,7 +198,7 @@ fn giving_up_a_damaged_message_spares_the_message_of_a_newer_session() {
 fn enqueue_for_group(topic: &str) -> Command {
     Command::Enqueue {
         message: message(topic),
-        targets: vec![to_group()],
+        targets: vec![to_group()].into(),
     }
 }
 
@@ -305,7 +305,7 @@ fn a_shared_payload_is_asked_for_through_each_of_its_queues() {
     let message = with_payload(&message("jobs"), vec![7; 20_000].into());
     bench.run(Command::Enqueue {
         message,
-        targets: vec![to_session("c"), to_group()],
+        targets: vec![to_session("c"), to_group()].into(),
     });
     disk.write(&mut bench.state);
     let is_part = |key: &&Vec<u8>| matches!(RecordKey::decode(key), Ok(RecordKey::PayloadPart(..)));

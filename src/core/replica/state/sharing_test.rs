@@ -72,7 +72,8 @@ fn to_all(message: &Arc<Message>, sessions: usize) -> Command {
         message: message.clone(),
         targets: (0..sessions)
             .map(|number| to_session(&name(number)))
-            .collect(),
+            .collect::<Vec<_>>()
+            .into(),
     }
 }
 
@@ -251,7 +252,7 @@ fn retained_deliveries_and_reports_share_a_payload_across_commands() {
             let command = if number < 2 {
                 Command::Enqueue {
                     message,
-                    targets: vec![as_retained(number)],
+                    targets: vec![as_retained(number)].into(),
                 }
             } else {
                 let report = Arc::new(Message {
@@ -259,7 +260,7 @@ fn retained_deliveries_and_reports_share_a_payload_across_commands() {
                     ..Message::clone(&message)
                 });
                 let source = ShardId(1);
-                let enqueue = vec![(report, vec![to_session(&name(number))])];
+                let enqueue = vec![(report, vec![to_session(&name(number))].into())];
                 let from = bench.state.taken(source);
                 let to = Position {
                     index: number as u64,
@@ -295,7 +296,7 @@ fn retained_deliveries_and_reports_share_a_payload_across_commands() {
 fn a_payload_that_a_take_repeats_travels_once() {
     let (mut bench, _) = bench(1, 100);
     let message = sized(&bench, "t", 100_000);
-    let enqueue = vec![(message.clone(), vec![to_session("c0")]); 50];
+    let enqueue = vec![(message.clone(), vec![to_session("c0")].into()); 50];
     let from = Position::default();
     let to = Position {
         index: 1,
@@ -643,11 +644,14 @@ fn commands(bench: &Bench, op: &Op) -> Vec<Command> {
                 .map(|number| to_session(&name(number)))
                 .chain([shared])
                 .enumerate();
-            let targets = all
+            let targets: Vec<_> = all
                 .filter(|(bit, _)| receivers >> bit & 1 == 1)
                 .map(|(_, target)| target)
                 .collect();
-            vec![Command::Enqueue { message, targets }]
+            vec![Command::Enqueue {
+                message,
+                targets: targets.into(),
+            }]
         }
         Op::DeliverRetained {
             topic,
@@ -656,7 +660,7 @@ fn commands(bench: &Bench, op: &Op) -> Vec<Command> {
         } => {
             vec![Command::Enqueue {
                 message: sized(bench, &topic.to_string(), bytes),
-                targets: vec![as_retained(session)],
+                targets: vec![as_retained(session)].into(),
             }]
         }
         Op::Retain { topic, bytes } => vec![Command::Retain {

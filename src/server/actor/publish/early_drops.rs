@@ -17,7 +17,7 @@ use crate::actor::memory::messages::can_store_reports;
 use crate::actor::supervisor::state::signal_bus::BusItem;
 use crate::cluster::{Cluster, SubmitError};
 use crate::mqtt::{Message, QoS, topic_name};
-use crate::replica::{NodeId, ShardId, State, Target, consumer};
+use crate::replica::{NodeId, ShardId, State, consumer};
 use crate::routing::{ClientMatch, Matches};
 use crate::signal::namespace::{Namespace, is_in_namespace};
 use crate::signal::shortage::Shortage;
@@ -134,10 +134,7 @@ impl EarlyDrops {
             }
         }
         for (shard, targets) in dropping.shards {
-            plan.add_target(shard, Target::drop_mark(Shortage::Memory));
-            for target in targets {
-                plan.add_target(shard, target);
-            }
+            plan.add_without_memory(shard, targets.queued);
         }
     }
 

@@ -58,8 +58,11 @@ use crate::cluster::{Cluster, PeerMessage, PublishSequence, SubmitError};
 use crate::mqtt::packet::PacketId;
 use crate::mqtt::{Delivery, Message, QoS, ReasonCode, Source, SubscriptionIds, topic_name};
 use crate::replica::event::Outcome;
-use crate::replica::{Command, ConnectionRef, NodeId, RoutingOptions, ShardId, Target, consumer};
+use crate::replica::{
+    Command, ConnectionRef, NodeId, RoutingOptions, ShardId, Target, Targets, consumer,
+};
 use crate::routing::{ClientMatch, GroupMatch, Matches, RouteState};
+use crate::signal::shortage::Shortage;
 use crate::signal::{DropReason, Receiver};
 
 use admission::{Admission, AdmissionRefusal, Request, Reservations, admit};
@@ -398,18 +401,17 @@ pub fn session_target(message: &Message, found: &ClientMatch) -> Option<Target> 
 }
 
 /// Completes a message's targets in one shard, so that no successor of a matched session gets it.
-fn add_options((shard, targets): (ShardId, &mut Vec<Target>), matches: &Matches, is_burst: bool) {
+fn add_options((shard, targets): (ShardId, &mut Targets), matches: &Matches, is_burst: bool) {
     let routes = matches.clients.iter().map(|found| &found.route);
     let newest = routes
         .filter(|route| route.shard == shard.0)
         .map(|route| route.session_index())
         .max();
     if newest.is_some() || is_burst {
-        let options = RoutingOptions {
+        targets.options = Some(RoutingOptions {
             newest_session: newest.unwrap_or(0),
             is_burst,
-        };
-        options.append_to(targets);
+        });
     }
 }
 
@@ -445,7 +447,7 @@ fn local_target(message: &Message, found: &ClientMatch, connection: u64) -> Loca
 struct Plan {
     local: SmallVec<(usize, LocalTargets), 4>,
     nodes: SmallVec<NodeId, 4>,
-    shards: SmallVec<(ShardId, Vec<Target>), 4>,
+    shards: SmallVec<(ShardId, Targets), 4>,
 }
 
 impl Plan {
@@ -495,14 +497,24 @@ impl Plan {
 
     fn add_target(&mut self, shard: ShardId, target: Target) {
         match self.shards.iter_mut().find(|(s, _)| *s == shard) {
-            Some((_, targets)) => targets.push(target),
+            Some((_, targets)) => targets.queued.push(target),
             None => {
-                // The second place is for the options.
+                // A second receiver needs no further allocation.
                 let mut targets = Vec::with_capacity(2);
                 targets.push(target);
-                self.shards.push((shard, targets));
+                self.shards.push((shard, targets.into()));
             }
         }
+    }
+
+    /// Makes a shard report that these receivers have no memory for the message.
+    fn add_without_memory(&mut self, shard: ShardId, dropped: Vec<Target>) {
+        let known = self.shards.iter().position(|(s, _)| *s == shard);
+        let at = known.unwrap_or_else(|| {
+            self.shards.push((shard, Targets::default()));
+            self.shards.len() - 1
+        });
+        self.shards[at].1.set_dropped(Shortage::Memory, dropped);
     }
 }
 

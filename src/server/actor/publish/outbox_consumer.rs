@@ -34,7 +34,7 @@ use crate::cluster::Cluster;
 use crate::mqtt::{GroupId, Message, Origin, QoS, SubscriptionIds};
 use crate::replica::command::TakeCommand;
 use crate::replica::event::Outcome;
-use crate::replica::{Command, OutboxEvent, Position, RoutingOptions, ShardId, Target};
+use crate::replica::{Command, OutboxEvent, Position, ShardId, Target, Targets};
 use crate::routing::{GroupMatch, Matches};
 use crate::signal::namespace::{Namespace, is_in_namespace};
 use crate::signal::shortage::Shortage;
@@ -334,7 +334,7 @@ impl OutboxConsumer {
                 .enqueue
                 .iter()
                 .skip(enqueued)
-                .flat_map(|(_, targets)| targets)
+                .flat_map(|(_, targets)| targets.iter())
                 .map(target_bytes)
                 .sum::<usize>();
             assert!(
@@ -379,7 +379,8 @@ impl OutboxConsumer {
                         Arc::clone(message),
                         vec![Target::Returned {
                             group: group.clone(),
-                        }],
+                        }]
+                        .into(),
                     ));
                 }
                 return;
@@ -392,7 +393,9 @@ impl OutboxConsumer {
             } => {
                 if self.node.shard_of(client) == self.shard {
                     let target = assigned(client, *retain, subscription_ids);
-                    command.enqueue.push((Arc::clone(message), vec![target]));
+                    command
+                        .enqueue
+                        .push((Arc::clone(message), vec![target].into()));
                 }
                 return;
             }
@@ -410,7 +413,9 @@ impl OutboxConsumer {
                         retain: *retain,
                         subscription_ids: subscription_ids.clone(),
                     };
-                    command.enqueue.push((Arc::clone(message), vec![target]));
+                    command
+                        .enqueue
+                        .push((Arc::clone(message), vec![target].into()));
                 }
                 return;
             }
@@ -538,9 +543,9 @@ impl OutboxConsumer {
         let is_admitted = !event.is_will() && message.publisher().is_some();
         let context = (&*self.node, cluster);
         let dropping = messages::take_targets_without_memory(context, is_admitted, &mut targets);
+        let mut targets = Targets::from(targets);
         if stores_reports(context, &message, dropping.len()) {
-            targets.push(Target::drop_mark(Shortage::Memory));
-            targets.extend(dropping);
+            targets.set_dropped(Shortage::Memory, dropping);
         } else if !dropping.is_empty() {
             not_queued.extend(dropping.into_iter().map(|target| {
                 let (receiver, qos) = receiver_of(target, &message);
@@ -751,7 +756,7 @@ impl OutboxConsumer {
         let enqueued: Vec<(Arc<Message>, usize)> = command
             .enqueue
             .iter()
-            .map(|(message, targets)| (Arc::clone(message), RoutingOptions::split(targets).1.len()))
+            .map(|(message, targets)| (Arc::clone(message), targets.queued.len()))
             .collect();
         let submitted = cluster.submit(self.shard, Command::Take(Box::new(command)));
         ctx.spawn(

@@ -25,7 +25,8 @@ use crate::replica::large_payload::with_payload;
 use crate::replica::retained_cursor::{RetainedEntry, RetainedPage};
 use crate::replica::time::shifted;
 use crate::replica::{
-    Command, Extension, Outcome, PayloadDigest, ShardId, State, Target, marked_without_content,
+    Command, Extension, Outcome, PayloadDigest, ShardId, State, Target, Targets,
+    marked_without_content,
 };
 use crate::signal::shortage::Shortage;
 
@@ -177,9 +178,11 @@ impl Store<'_> {
             subscription_ids: entry.subscription_ids.clone(),
             retained_origin: true,
         };
+        let mut targets = Targets::default();
+        targets.set_dropped(shortage, vec![receiver]);
         let command = Command::Enqueue {
             message: marked_without_content(&entry.message),
-            targets: vec![Target::drop_mark(shortage), receiver],
+            targets,
         };
         self.submit(command).await.map(drop)
     }

@@ -140,7 +140,7 @@ impl Workload {
                     key_of(&group.full()),
                     Command::Enqueue {
                         message: message("jobs", &text),
-                        targets,
+                        targets: targets.into(),
                     },
                 ));
                 commands.extend([
@@ -413,7 +413,7 @@ fn enqueue(client: &str, text: &str) -> Addressed {
         key_of(client),
         Command::Enqueue {
             message: message("b", text),
-            targets,
+            targets: targets.into(),
         },
     )
 }

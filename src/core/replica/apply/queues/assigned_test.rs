@@ -61,7 +61,7 @@ fn hand(bench: &mut Bench, client: &str, topic: &str) -> Vec<Event> {
     bench
         .run(Command::Enqueue {
             message: qos2(topic),
-            targets: vec![to_member(client)],
+            targets: vec![to_member(client)].into(),
         })
         .1
 }
@@ -251,7 +251,7 @@ fn a_shared_message_dropped_from_a_members_queue_is_reported_for_the_group() {
         bench
             .run(Command::Enqueue {
                 message: message(topic),
-                targets: vec![crate::replica::testing::to_session("c")],
+                targets: vec![crate::replica::testing::to_session("c")].into(),
             })
             .1
     };
@@ -269,7 +269,7 @@ fn a_shared_message_dropped_from_a_members_queue_is_reported_for_the_group() {
         };
         Command::Enqueue {
             message: Arc::new(message),
-            targets: vec![to_member("c")],
+            targets: vec![to_member("c")].into(),
         }
     };
     let sixth = expiring("t/6", &bench);
@@ -386,7 +386,7 @@ fn a_queue_takes_back_beyond_its_limit_and_keeps_it() {
     let back = || vec![Target::Returned { group: id.clone() }];
     bench.run(Command::Enqueue {
         message: qos2("t/1"),
-        targets: back(),
+        targets: back().into(),
     });
     assert_eq!(
         bench.state.group(&id),
@@ -395,17 +395,17 @@ fn a_queue_takes_back_beyond_its_limit_and_keeps_it() {
     );
     bench.run(Command::Enqueue {
         message: qos2("t/1"),
-        targets: vec![queue.clone()],
+        targets: vec![queue.clone()].into(),
     });
     let (_, events) = bench.run(Command::Enqueue {
         message: qos2("t/2"),
-        targets: back(),
+        targets: back().into(),
     });
     assert_eq!(events, [Event::GroupQueued { group: id.clone() }]);
     assert_eq!(bench.state.group_queue_after(&id, 0, 9).len(), 2);
     let (_, events) = bench.run(Command::Enqueue {
         message: qos2("t/3"),
-        targets: vec![queue],
+        targets: vec![queue].into(),
     });
     assert_eq!(outbox_of(&events), ["drop t/3"]);
 }
@@ -422,7 +422,7 @@ fn an_assigned_entry_comes_to_its_member_by_the_outbox() {
     };
     bench.run(Command::Enqueue {
         message: qos2("t/1"),
-        targets: vec![queue],
+        targets: vec![queue].into(),
     });
     let assignment = Assignment {
         seq: 1,
@@ -457,7 +457,7 @@ fn an_assigned_entry_comes_to_its_member_by_the_outbox() {
         subscription_ids: SubscriptionIds::new(),
     };
     let take = |from| {
-        let enqueue = vec![(message.clone(), vec![target.clone()])];
+        let enqueue = vec![(message.clone(), vec![target.clone()].into())];
         let take = TakeCommand {
             source: ShardId(0),
             from,

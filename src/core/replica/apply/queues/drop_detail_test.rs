@@ -29,8 +29,11 @@ fn drops(version: u16, message: Arc<Message>) -> Vec<Dropped> {
     for client in clients {
         assert_eq!(send(&mut bench, &session(client), 10, false), 10);
     }
-    let targets = clients.map(to_session).into();
-    let (_, events) = bench.run(Command::Enqueue { message, targets });
+    let targets = Vec::from(clients.map(to_session));
+    let (_, events) = bench.run(Command::Enqueue {
+        message,
+        targets: targets.into(),
+    });
     let dropped = |event: &Event| {
         let Event::Outbox { event, .. } = event else {
             return None;

@@ -6,27 +6,45 @@ use bytestring::ByteString;
 
 use crate::mqtt::{Message, QoS, ReasonCode};
 use crate::replica::apply::scope::Scope;
-use crate::replica::command::{Identity, RoutingOptions, Subject, Target};
+use crate::replica::command::{DroppedTargets, Identity, RoutingOptions, Subject, Target, Targets};
 use crate::replica::event::Outcome;
 use crate::replica::ids::ConnectionRef;
 use crate::replica::queues::{Bounds, Loss, Pushed, QueueEntry, QueueStep, Slot};
 use crate::replica::records::QueueOwner;
 use crate::replica::since;
 use crate::replica::state::State;
-use crate::signal::shortage::Shortage;
 use crate::signal::{DROP_DETAIL, DropReason, Receiver};
 use crate::tenant;
 
 impl State {
-    /// Queues one message for each target.
+    /// Queues one message for each target, and reports those that drop it.
     pub(in crate::replica::apply) fn enqueue(
         &mut self,
         scope: &mut Scope,
         message: &Arc<Message>,
-        targets: &[Target],
+        targets: &Targets,
         bounds: Bounds,
     ) -> Outcome {
-        let (options, targets, dropping) = RoutingOptions::split(targets);
+        let options = targets.options.unwrap_or(RoutingOptions::NONE);
+        self.enqueue_for_each(scope, message, &targets.queued, options, bounds);
+        if let Some(dropped) = &targets.dropped {
+            self.report_not_queued(scope, message, dropped, options);
+        }
+        if scope.refused && self.queues.rejects() {
+            Outcome::Refused(ReasonCode::QuotaExceeded)
+        } else {
+            Outcome::Done
+        }
+    }
+
+    pub(in crate::replica::apply) fn enqueue_for_each(
+        &mut self,
+        scope: &mut Scope,
+        message: &Arc<Message>,
+        targets: &[Target],
+        options: RoutingOptions,
+        bounds: Bounds,
+    ) {
         let bounds = self.with_excess(bounds, options.is_burst);
         self.payloads.message_arrived(message, targets.len());
         scope.refused = false;
@@ -84,14 +102,6 @@ impl State {
                 Target::Returned { group } => self.take_back(scope, group, message),
             }
         }
-        if let Some(dropping) = dropping {
-            self.report_not_queued(scope, message, dropping, options);
-        }
-        if scope.refused && self.queues.rejects() {
-            Outcome::Refused(ReasonCode::QuotaExceeded)
-        } else {
-            Outcome::Done
-        }
     }
 
     /// Whether a client's session is newer than the one that a message was routed to.
@@ -102,16 +112,16 @@ impl State {
         })
     }
 
-    /// Reports a message as dropped for the targets after a drop mark. The reports share it.
+    /// Reports a message as dropped for each of these targets. The reports share it.
     fn report_not_queued(
         &mut self,
         scope: &mut Scope,
         message: &Arc<Message>,
-        (shortage, targets): (Shortage, &[Target]),
+        dropped: &DroppedTargets,
         options: RoutingOptions,
     ) {
-        scope.shortage = Some(shortage);
-        for target in targets {
+        scope.shortage = Some(dropped.shortage);
+        for target in &dropped.targets {
             let (receiver, qos) = match target {
                 Target::Session { client, qos, .. }
                     if self.sessions.unexpired(client, scope.now_ms).is_some()

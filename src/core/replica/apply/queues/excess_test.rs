@@ -1,7 +1,9 @@
 //! Tests of the queues that exceed their limit of ten messages. `grace_test` has those that need
 //! cluster version 10.
 
-use crate::replica::command::{Command, ConnectCommand, Extension, RoutingOptions, Target};
+use crate::replica::command::{
+    Command, ConnectCommand, Extension, RoutingOptions, Target, Targets,
+};
 use crate::replica::ids::ConnectionRef;
 use crate::replica::queues::{Excess, Held, QueueStep};
 use crate::replica::records::{QueueOwner, RecordKey, encode};
@@ -45,19 +47,18 @@ pub(super) fn size() -> u64 {
 /// Returns the length of the queue. The test continues with a state that was loaded from records.
 pub(super) fn send(bench: &mut Bench, owner: &QueueOwner, count: usize, is_burst: bool) -> usize {
     for _ in 0..count {
-        let mut targets = vec![match owner {
+        let mut targets = Targets::from(vec![match owner {
             QueueOwner::Session(client) => to_session(client),
             QueueOwner::Group(group) => Target::Group {
                 group: group.clone(),
                 queue_limit: 10,
                 discard_oldest: false,
             },
-        }];
-        RoutingOptions {
+        }]);
+        targets.options = Some(RoutingOptions {
             is_burst,
             ..RoutingOptions::NONE
-        }
-        .append_to(&mut targets);
+        });
         bench.run(Command::Enqueue {
             message: message("t"),
             targets,

@@ -16,7 +16,7 @@ fn fill(bench: &mut Bench, queue_limit: u32) -> usize {
         }];
         bench.run(Command::Enqueue {
             message: message("t"),
-            targets,
+            targets: targets.into(),
         });
     }
     bench

@@ -44,7 +44,7 @@ fn bench(discard_oldest: bool, reject: bool) -> Bench {
 fn send(bench: &mut Bench, topic: &str, bytes: usize, targets: Vec<Target>) -> (Outcome, String) {
     let (outcome, events) = bench.run(Command::Enqueue {
         message: sized(topic, bytes),
-        targets,
+        targets: targets.into(),
     });
     (outcome, outbox_of(&events).join(", "))
 }
@@ -174,8 +174,8 @@ fn reject_keeps_an_acknowledged_qos_2_message_and_drops_others_from_an_outbox() 
             ..Message::clone(&message("acknowledged"))
         });
         let enqueue = vec![
-            (acknowledged, vec![to_session("c")]),
-            (message("will"), vec![to_session("c")]),
+            (acknowledged, vec![to_session("c")].into()),
+            (message("will"), vec![to_session("c")].into()),
         ];
         let from = Position::default();
         let to = Position {

@@ -13,7 +13,7 @@ mod assigned_test;
 #[cfg(test)]
 mod drop_detail_test;
 #[cfg(test)]
-mod drop_mark_test;
+mod dropped_targets_test;
 #[cfg(test)]
 mod excess_test;
 #[cfg(test)]

@@ -174,7 +174,7 @@ fn messages_of_retained_origin_are_counted_apart() {
             &bench
                 .run(Command::Enqueue {
                     message: message(topic),
-                    targets: vec![target.clone()],
+                    targets: vec![target.clone()].into(),
                 })
                 .1,
         )
@@ -209,7 +209,7 @@ fn a_queue_that_grew_is_reported_once_for_each_entry_of_the_log() {
     let mut bench = online(10, false);
     let enqueue = Command::Enqueue {
         message: message("t"),
-        targets: vec![to_session("c"), to_session("c")],
+        targets: vec![to_session("c"), to_session("c")].into(),
     };
     let applied = bench.apply_from(1, 1, vec![enqueue.clone(), enqueue]);
     assert_eq!(applied.events, [Event::Queued { client: "c".into() }]);
@@ -353,7 +353,7 @@ fn a_shared_subscription_has_one_queue() {
         bench
             .run(Command::Enqueue {
                 message: message.clone(),
-                targets: vec![to_group(&id, limit, oldest)],
+                targets: vec![to_group(&id, limit, oldest)].into(),
             })
             .1
     };
@@ -374,7 +374,7 @@ fn a_shared_subscription_has_one_queue() {
     let expired = expiring("t/4", Some(1), bench.now_ms);
     bench.run(Command::Enqueue {
         message: expired,
-        targets: vec![to_group(&id, 5, true)],
+        targets: vec![to_group(&id, 5, true)].into(),
     });
     assert_eq!(outbox_of(&bench.pass(1000)), ["expire t/4"]);
 
@@ -392,7 +392,7 @@ fn a_shared_subscription_has_one_queue() {
     assert_eq!(bench.state.queued_count(), 0);
     bench.run(Command::Enqueue {
         message: message("t/5"),
-        targets: vec![to_group(&id, 5, true)],
+        targets: vec![to_group(&id, 5, true)].into(),
     });
     let next_seq = bench.state.group(&id).unwrap().queue_head.next_seq;
     let remove = |next_seq| Command::RemoveGroup {
@@ -443,7 +443,7 @@ fn messages_reserved_by_a_shared_subscription_dispatcher_are_not_discarded() {
             &bench
                 .run(Command::Enqueue {
                     message: message(topic),
-                    targets: vec![to_group(id, 3, true)],
+                    targets: vec![to_group(id, 3, true)].into(),
                 })
                 .1,
         )
@@ -489,7 +489,7 @@ fn messages_reserved_by_a_shared_subscription_dispatcher_expire_once_released() 
             let message = expiring(topic, after_s, bench.now_ms);
             bench.run(Command::Enqueue {
                 message,
-                targets: vec![to_group(id, 9, false)],
+                targets: vec![to_group(id, 9, false)].into(),
             });
         }
     };
@@ -514,7 +514,7 @@ fn messages_reserved_by_a_shared_subscription_dispatcher_expire_once_released() 
         let late = expiring("e", Some(1), bench.now_ms);
         bench.run(Command::Enqueue {
             message: late,
-            targets: vec![to_group(&id, 9, false)],
+            targets: vec![to_group(&id, 9, false)].into(),
         });
         bench.run(reserve(&id, 3, 99));
         assert_eq!(outbox_of(&bench.pass(5000)), [""; 0]);
@@ -547,7 +547,7 @@ fn a_qos2_entry_of_a_shared_subscription_is_assigned_to_its_member_once() {
     });
     bench.run(Command::Enqueue {
         message: qos2.clone(),
-        targets: vec![to_group(&id, 10, false)],
+        targets: vec![to_group(&id, 10, false)].into(),
     });
     let assignment = Assignment {
         seq: 1,
@@ -589,7 +589,7 @@ fn the_command_of_version_2_writes_the_event_of_version_2() {
     });
     bench.run(Command::Enqueue {
         message: qos2.clone(),
-        targets: vec![to_group(&id, 10, false)],
+        targets: vec![to_group(&id, 10, false)].into(),
     });
     let assignments = vec![Assignment {
         seq: 1,
@@ -632,7 +632,7 @@ fn a_qos2_message_once_sent_does_not_expire() {
         };
         bench.run(Command::Enqueue {
             message: expiring("t", Some(5), now_ms),
-            targets: vec![target],
+            targets: vec![target].into(),
         });
     }
     let Command::Disconnect {
@@ -734,7 +734,7 @@ fn a_part_of_an_outbox_is_taken_once() {
             source,
             from,
             to,
-            enqueue: vec![(message("t"), vec![to_session("c")])],
+            enqueue: vec![(message("t"), vec![to_session("c")].into())],
             retain: vec![message("r")],
             republish: vec![message("$dead/x")],
         }))
@@ -936,7 +936,7 @@ fn a_qos_2_message_sent_beyond_the_window_does_not_expire_with_or_without_a_rest
     };
     bench.run(Command::Enqueue {
         message: expiring("t", Some(1), bench.now_ms),
-        targets: vec![target; 4],
+        targets: vec![target; 4].into(),
     });
     let mut end = disconnect("c", FIRST, false);
     let Command::Disconnect { sent_seq, .. } = &mut end else {

@@ -53,7 +53,7 @@ fn only_the_current_connection_refuses_an_entry_of_a_session_even_one_on_disk() 
         bench.connect(connect("c", on(1, 1, 2)));
         bench.run(Command::Enqueue {
             message: Arc::clone(&job),
-            targets: vec![to_session("c")],
+            targets: vec![to_session("c")].into(),
         });
         disk.write(&mut bench.state);
         bench.state = disk.load(0);
@@ -89,7 +89,7 @@ fn a_job_counts_for_its_group_until_it_is_refused_and_its_report_names_the_membe
         };
         bench.run(Command::Enqueue {
             message: message("jobs"),
-            targets: vec![target],
+            targets: vec![target].into(),
         });
         assert_eq!(backlog(&bench.state), 1);
         let member = Receiver::member(workers().full(), "c".into());

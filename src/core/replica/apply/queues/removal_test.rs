@@ -126,7 +126,7 @@ fn a_purge_counts_what_it_removes_and_leaves_reserved_entries() {
     (0..5).for_each(|_| {
         drop(bench.run(Command::Enqueue {
             message: message("jobs"),
-            targets: vec![to_workers()],
+            targets: vec![to_workers()].into(),
         }))
     });
     bench.run(Command::LendShared {
@@ -165,7 +165,7 @@ fn damaged_entries_are_removed_in_any_state_without_a_read() {
     for message in [large, message("jobs"), message("jobs")] {
         bench.run(Command::Enqueue {
             message,
-            targets: vec![to_session("c"), to_workers()],
+            targets: vec![to_session("c"), to_workers()].into(),
         });
     }
     bench.run(Command::LendShared {
@@ -227,7 +227,7 @@ fn a_damaged_qos_2_message_that_may_have_been_sent_waits_for_pubcomp_and_is_coun
         (0..3).for_each(|_| {
             drop(bench.run(Command::Enqueue {
                 message: message("t"),
-                targets: vec![target.clone()],
+                targets: vec![target.clone()].into(),
             }))
         });
         bench.acknowledge("c", on(1, 1, 1), 1, QueueStep::Received);
@@ -267,7 +267,7 @@ fn a_group_ends_in_steps_that_are_bounded_in_count_and_bytes() {
         (0..count).for_each(|_| {
             drop(bench.run(Command::Enqueue {
                 message: message.clone(),
-                targets: vec![to_workers()],
+                targets: vec![to_workers()].into(),
             }))
         });
         let end = |next_seq| Extension::EndGroup {
@@ -301,7 +301,7 @@ fn a_message_that_returns_to_an_ended_group_is_counted_or_queued() {
     let mut bench = Bench::new();
     let returned = || Command::Enqueue {
         message: message("jobs"),
-        targets: vec![Target::Returned { group: workers() }],
+        targets: vec![Target::Returned { group: workers() }].into(),
     };
     bench.run(returned());
     assert_eq!(
@@ -323,7 +323,7 @@ fn a_message_that_returns_to_an_ended_group_is_counted_or_queued() {
 fn enqueue_for_workers() -> Command {
     Command::Enqueue {
         message: message("jobs"),
-        targets: vec![to_workers()],
+        targets: vec![to_workers()].into(),
     }
 }
 

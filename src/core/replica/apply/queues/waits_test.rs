@@ -26,7 +26,10 @@ fn with_jobs(version: u16, qos: QoS, jobs: usize) -> Bench {
             discard_oldest: false,
         }];
         let message = message("jobs");
-        bench.run(Command::Enqueue { message, targets });
+        bench.run(Command::Enqueue {
+            message,
+            targets: targets.into(),
+        });
     }
     bench
 }

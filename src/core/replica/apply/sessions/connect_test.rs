@@ -670,7 +670,7 @@ fn a_resumed_session_keeps_queue_and_identifiers_and_takes_new_limits() {
     }
     bench.run(Command::Enqueue {
         message: message("t"),
-        targets: vec![to_session("c")],
+        targets: vec![to_session("c")].into(),
     });
     bench.run(disconnect("c", FIRST, false));
     let new = ConnectCommand {

@@ -9,7 +9,7 @@ use crate::fault_injection::{InjectedFault, is_injected};
 use crate::mqtt::packet::PacketId;
 use crate::mqtt::{Message, ReasonCode, SubscriptionFilter};
 use crate::replica::apply::scope::Scope;
-use crate::replica::command::Target;
+use crate::replica::command::{RoutingOptions, Target};
 use crate::replica::event::Outcome;
 use crate::replica::ids::ConnectionRef;
 use crate::replica::outbox::OutboxEvent;
@@ -112,7 +112,8 @@ impl State {
                 subscription_ids: entry.subscription_ids.clone(),
                 retained_origin: true,
             };
-            self.enqueue(scope, &entry.message, &[target], self.queues.bounds());
+            let (options, bounds) = (RoutingOptions::NONE, self.queues.bounds());
+            self.enqueue_for_each(scope, &entry.message, &[target], options, bounds);
         }
         for (filter, cursor) in &page.cursors {
             let subscription = SubscriptionFilter {

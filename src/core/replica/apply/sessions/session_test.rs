@@ -134,7 +134,7 @@ fn resumed_after_a_lost_connection(version: u16) -> Bench {
         }
         bench.run(Command::Enqueue {
             message: expiring("t", expiry_s, bench.now_ms),
-            targets: vec![target],
+            targets: vec![target].into(),
         });
     }
     end_after_sending(&mut bench, 1, 1);

@@ -1,4 +1,4 @@
-//! Tests of the targets after a drop mark.
+//! Tests of the targets that drop a message.
 
 use std::sync::Arc;
 
@@ -7,12 +7,15 @@ use bytes::Bytes;
 use super::excess_test::{ON, with_rules};
 use crate::mqtt::QoS;
 use crate::replica::Position;
-use crate::replica::command::{Command, ConnectCommand, PartCommand, RoutingOptions, Target};
+use crate::replica::command::{
+    Command, ConnectCommand, PartCommand, RoutingOptions, Target, Targets,
+};
 use crate::replica::event::{Event, Outcome};
 use crate::replica::message::with_payload;
 use crate::replica::outbox::OutboxEvent;
-use crate::replica::records::encode;
-use crate::replica::testing::{connect, group, message, subscription, to_session};
+use crate::replica::queues::StoredLimits;
+use crate::replica::records::{decode, encode};
+use crate::replica::testing::{Disk, connect, group, message, subscription, to_session};
 use crate::signal::shortage::Shortage;
 use crate::signal::{Dropped, Receiver};
 
@@ -30,13 +33,12 @@ fn drops(events: &[Event]) -> Vec<Dropped> {
 }
 
 #[test]
-fn the_shard_stores_a_report_for_each_queue_after_the_mark_that_still_exists() {
+fn the_shard_stores_a_report_for_each_dropping_queue_that_still_exists() {
     let mut bench = with_rules(11, 0);
     bench.connect(connect("replaced", ON));
     let shared = group("g", "t");
-    let mut targets = vec![
-        to_session("a"),
-        Target::drop_mark(Shortage::Memory),
+    let mut targets = Targets::from(vec![to_session("a")]);
+    let dropped = vec![
         to_session("b"),
         to_session("ended"),
         to_session("replaced"),
@@ -46,11 +48,11 @@ fn the_shard_stores_a_report_for_each_queue_after_the_mark_that_still_exists() {
             discard_oldest: false,
         },
     ];
-    RoutingOptions {
+    targets.set_dropped(Shortage::Memory, dropped);
+    targets.options = Some(RoutingOptions {
         newest_session: bench.index,
         is_burst: false,
-    }
-    .append_to(&mut targets);
+    });
     bench.connect(ConnectCommand {
         clean_start: true,
         ..connect("replaced", ON)
@@ -74,7 +76,7 @@ fn the_shard_stores_a_report_for_each_queue_after_the_mark_that_still_exists() {
 }
 
 #[test]
-fn an_uploaded_message_keeps_its_mark() {
+fn an_uploaded_message_is_dropped_too() {
     let mut bench = with_rules(11, 0);
     bench.run(Command::Subscribe {
         client: "a".into(),
@@ -87,9 +89,11 @@ fn an_uploaded_message_keeps_its_mark() {
         offset: 0,
         bytes: bytes.clone(),
     }));
+    let mut targets = Targets::default();
+    targets.set_dropped(Shortage::Memory, vec![to_session("a")]);
     let command = Box::new(Command::Enqueue {
         message: with_payload(&message("t"), Bytes::new()),
-        targets: vec![Target::drop_mark(Shortage::Memory), to_session("a")],
+        targets,
     });
     let cut = vec![0];
     let (_, events) = bench.run(Command::Whole { command, cut });
@@ -98,10 +102,43 @@ fn an_uploaded_message_keeps_its_mark() {
 }
 
 #[test]
-fn the_mark_keeps_its_encoding() {
+fn the_dropped_targets_keep_their_encoding() {
     for (shortage, number) in [(Shortage::Memory, 0), (Shortage::Disk, 1)] {
-        let mark = Target::drop_mark(shortage);
-        assert_eq!(encode(&mark), [1, 0, 0, 0, 0, 1, number, 0]);
-        assert_eq!(mark.shortage(), Some(shortage));
+        let mut targets = Targets::default();
+        targets.set_dropped(shortage, Vec::new());
+        assert_eq!(encode(&targets), [1, 1, 0, 0, 0, 0, 1, number, 0]);
+        assert_eq!(decode(b"", &encode(&targets)), Ok(targets));
     }
+}
+
+#[test]
+fn reports_that_share_a_stored_message_are_loaded_with_their_cause() {
+    let mut bench = with_rules(11, 0);
+    bench.run(Command::SetLimits(StoredLimits {
+        queue_bytes_max: u64::MAX,
+        reject: false,
+    }));
+    let mut message = message("t");
+    let property = ("k".into(), "v".repeat(60_000).into());
+    Arc::make_mut(&mut message).user_properties.push(property);
+    let mut targets = Targets::default();
+    targets.set_dropped(
+        Shortage::Disk,
+        vec![to_session("a"), to_session("b"), to_session("a")],
+    );
+    let (_, events) = bench.run(Command::Enqueue { message, targets });
+    let digest = bench.state.digest();
+    let disk = Disk::default();
+    disk.write(&mut bench.state);
+    assert_eq!(bench.state.stored_payload_count(), 1);
+
+    let loaded = disk.load(0);
+    let outbox = loaded.outbox_after(Position::default(), 100).into_iter();
+    let outbox: Vec<_> = outbox
+        .map(|(position, event)| Event::Outbox { position, event })
+        .collect();
+    let reports = drops(&outbox);
+    assert_eq!((reports.len(), &reports), (3, &drops(&events)));
+    assert!(Arc::ptr_eq(&reports[0].message, &reports[2].message));
+    assert_eq!([bench.state.digest(), loaded.digest()], [digest; 2]);
 }
