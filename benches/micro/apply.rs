@@ -172,6 +172,7 @@ fn connect(client: usize, session_expiry_interval_s: u32) -> Command {
         discard_oldest: false,
         lifecycle: true,
         take_over: TakeOver::Any,
+        is_for_owner: false,
     }))
 }
 

@@ -49,11 +49,11 @@ pub trait Hooks: Send + Sync + 'static {
     fn stored_limits(&self) -> Option<StoredLimits> {
         None
     }
-    /// Like `stored_limits`, for `Extension::SetMemberWait`.
+    /// Like `stored_limits`, for `Command::SetMemberWait`.
     fn member_wait_s(&self) -> Option<u32> {
         None
     }
-    /// Like `stored_limits`, for `Extension::Configure`.
+    /// Like `stored_limits`, for `Command::Configure`.
     fn grace_period_s(&self) -> Option<u32> {
         None
     }

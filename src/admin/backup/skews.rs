@@ -7,7 +7,7 @@
 
 use troupemq_cluster::SubmitError;
 use troupemq_core::replica::consumer::Checkpoint;
-use troupemq_core::replica::{Command, Outcome, ShardId};
+use troupemq_core::replica::{Outcome, ShardId};
 use troupemq_mqtt::Message;
 
 use super::error::BackupError;
@@ -48,7 +48,7 @@ impl Skews {
                 revision: stored.revision + 1,
                 text: text.into(),
             };
-            let command = Command::Consumer(Box::new(next.into_command(CHECKPOINT)));
+            let command = next.into_command(CHECKPOINT);
             if job.cluster.submit(shard, command).await == Ok(Outcome::Done) {
                 return Ok(skews);
             }

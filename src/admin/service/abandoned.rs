@@ -7,7 +7,7 @@ use bytestring::ByteString;
 use futures_util::future::try_join_all;
 use tokio::time::Instant;
 use troupemq_cluster::SubmitError;
-use troupemq_core::replica::{Extension, Identity, Outcome, State, Subject};
+use troupemq_core::replica::{Command, Identity, Outcome, State, Subject};
 use troupemq_core::signal::ConnectionFacts;
 
 use super::Admin;
@@ -158,7 +158,7 @@ impl Admin {
         session: &Offline,
     ) -> Result<bool, SubmitError> {
         let shard = self.node.shard_of(client);
-        let remove = Extension::RemoveAbandoned {
+        let remove = Command::RemoveAbandoned {
             client: client.clone(),
             connected_at_ms: session.facts.connected_at_ms,
         };

@@ -5,9 +5,7 @@
 
 use bytestring::ByteString;
 use troupemq_core::replica::session::{Queue, QueueEntry, QueueHead};
-use troupemq_core::replica::{
-    self, Command, ConnectionRef, Extension, QueueRead, ShardId, State, Subject,
-};
+use troupemq_core::replica::{self, Command, ConnectionRef, QueueRead, ShardId, State, Subject};
 use troupemq_mqtt::{GroupId, Message, QoS, SubscriptionFilter};
 use troupemq_server::actor::worker::inspection;
 
@@ -197,11 +195,10 @@ impl Admin {
                     client: client.clone(),
                     seqs,
                 },
-                QueueOwner::Group(group) => Extension::Purge {
+                QueueOwner::Group(group) => Command::Purge {
                     owner: replica::QueueOwner::Group(group.clone()),
                     seqs,
-                }
-                .into(),
+                },
             };
             if self.cluster.submit(shard, identity.guard(command)).await? != replica::Outcome::Stale
             {

@@ -300,5 +300,6 @@ pub fn connect_command(connection: crate::replica::ConnectionRef) -> Command {
         discard_oldest: false,
         lifecycle: true,
         take_over: crate::replica::command::TakeOver::Any,
+        is_for_owner: false,
     }))
 }

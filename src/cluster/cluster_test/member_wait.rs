@@ -3,7 +3,7 @@
 use crate::mqtt::packet::SubscriptionOptions;
 use crate::mqtt::{QoS, SubscriptionFilter};
 use crate::replica::command::SubscriptionRecord;
-use crate::replica::{Command, ConnectionRef, Extension, ShardId, State};
+use crate::replica::{Command, ConnectionRef, ShardId, State};
 use crate::storage::Mode;
 
 use super::kit::{Plan, connect_command, wait_for};
@@ -34,17 +34,16 @@ async fn a_wait_in_an_idle_shard_restarts_with_the_node_and_not_at_its_deadline(
         identifier: None,
     };
     let commands: [Command; 4] = [
-        Extension::SetMemberWait { seconds: 3600 }.into(),
+        Command::SetMemberWait { seconds: 3600 },
         connect_command(connection),
         Command::Subscribe {
             client: "client".into(),
             connection,
             subscriptions: vec![subscription],
         },
-        Extension::AwaitMember {
+        Command::AwaitMember {
             client: "client".into(),
-        }
-        .into(),
+        },
     ];
     for command in commands {
         node.cluster.submit(SHARD, command).await.unwrap();

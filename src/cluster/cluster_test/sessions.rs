@@ -45,6 +45,7 @@ async fn connect(node: &TestNode, client: &str, expiry_s: u32) -> ConnectionRef 
         discard_oldest: false,
         lifecycle: true,
         take_over: crate::replica::command::TakeOver::Any,
+        is_for_owner: false,
     }));
     let outcome = node
         .cluster

@@ -35,7 +35,9 @@ pub fn property_overhead_bytes(command: &Command) -> usize {
         Command::Connect(connect) | Command::ConnectWithin { connect, .. } => {
             connect.will.as_ref().map_or(0, |will| of(&will.message))
         }
-        Command::QueueRetained(page) => page.entries.iter().map(|it| of(&it.message)).sum(),
+        Command::QueueRetained(page) | Command::QueueCopies { page, .. } => {
+            page.entries.iter().map(|it| of(&it.message)).sum()
+        }
         Command::Take(take) => {
             let enqueued = take.enqueue.iter().map(|(message, _)| message);
             let messages = enqueued.chain(&take.retain).chain(&take.republish);
@@ -88,7 +90,9 @@ fn encoded_bytes(command: &Command) -> usize {
             Command::Consumer(command) => command.size_bytes(),
             Command::Channel(command) => command.size_bytes(),
             Command::Restore(restore) => restore.size_bytes(),
-            Command::Retain { message } => message.size_bytes(),
+            Command::Retain { message } | Command::StoreCopy { message, .. } => {
+                message.size_bytes()
+            }
             Command::Acknowledge { client, steps, .. } => client.len() + steps.len() * 16,
             Command::Discard { client, seqs } => client.len() + seqs.len() * 9,
             Command::AcknowledgeShared { group, steps } => group_bytes(group) + steps.len() * 16,
@@ -133,6 +137,8 @@ fn encoded_bytes(command: &Command) -> usize {
             | Command::ClockSkew { .. }
             | Command::SetLimits(_)
             | Command::ExpireUnheard { .. } => 0,
+            // The others are rare, or take about as long to count as to estimate.
+            _ => command.encoded_len(),
         }
 }
 

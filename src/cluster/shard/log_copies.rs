@@ -152,10 +152,17 @@ impl AppliedEntries {
 }
 
 fn may_store_payload(command: &Command) -> bool {
-    use Command::{Channel, Enqueue, Part, QueueRetained, Restore, Take};
+    use Command::{Channel, Enqueue, Part, QueueCopies, QueueRetained, Restore, StoreCopy, Take};
     matches!(
         command,
-        Enqueue { .. } | Take(_) | Part(_) | Channel(_) | QueueRetained(_) | Restore(_)
+        Enqueue { .. }
+            | Take(_)
+            | Part(_)
+            | Channel(_)
+            | QueueRetained(_)
+            | Restore(_)
+            | QueueCopies { .. }
+            | StoreCopy { .. }
     )
 }
 

@@ -345,10 +345,18 @@ fn is_message(command: &Command) -> bool {
 fn is_unbounded(command: &Command) -> bool {
     match command {
         Command::Unheard(command) => is_unbounded(command),
-        // A guarded extension is rare, and may be `Extension::RemoveAbandoned`.
-        Command::Channel(_) => command
-            .wrapped()
-            .is_some_and(|inner| matches!(*inner, Command::Channel(_)) || is_unbounded(&inner)),
+        // With a guard, these are rare, and may remove a whole queue.
+        Command::With { command, .. } => {
+            is_unbounded(command)
+                || matches!(
+                    **command,
+                    Command::Channel(_)
+                        | Command::Purge { .. }
+                        | Command::DiscardDamaged { .. }
+                        | Command::DropExcess { .. }
+                        | Command::RemoveAbandoned { .. }
+                )
+        }
         command => matches!(
             command,
             Command::NodeDown { .. }
@@ -556,8 +564,9 @@ fn append<T>(all: &mut Vec<T>, mut new: Vec<T>) {
 /// Whether the command may add subscriptions that no client has asked for.
 fn is_restore(command: &Command) -> bool {
     match command {
-        Command::Whole { command, .. } | Command::Unheard(command) => is_restore(command),
-        Command::Channel(_) => command.wrapped().is_some_and(|inner| is_restore(&inner)),
+        Command::Whole { command, .. }
+        | Command::With { command, .. }
+        | Command::Unheard(command) => is_restore(command),
         command => matches!(
             command,
             Command::Restore(_)

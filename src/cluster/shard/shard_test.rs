@@ -12,7 +12,7 @@ use crate::raft::state_machine::StateMachine;
 use crate::raft::type_config::{LogId, TypeConfig};
 use crate::replica::command::{Batch, ConnectCommand, QueueStep, TakeOver};
 use crate::replica::meta::MetaCommand;
-use crate::replica::{ConnectionRef, Extension, Target};
+use crate::replica::{Command, ConnectionRef, Target};
 use crate::storage::StateStore;
 use crate::storage::state::Reads;
 use crate::storage::{Mode, Storage};
@@ -236,6 +236,7 @@ fn connect_as(client_id: &str, connection: ConnectionRef) -> Command {
         discard_oldest: true,
         lifecycle: false,
         take_over: TakeOver::Any,
+        is_for_owner: false,
     }))
 }
 
@@ -539,29 +540,27 @@ async fn the_hooks_get_an_installed_snapshot_with_the_nodes_clock_skew() {
 /// An operator's removal of a session always has a guard, and its work follows the queue's length.
 #[test]
 fn the_removal_of_a_session_leaves_the_raft_thread_also_with_a_guard() {
-    let guarded = |command: Command| {
-        Command::from(Extension::With {
-            options: Vec::new(),
-            command: Box::new(command),
-        })
+    let guarded = |command: Command| Command::With {
+        options: Vec::new(),
+        command: Box::new(command),
     };
     let remove = Command::RemoveSession {
         client: "c".into(),
         reason_code: 0,
         will: false,
     };
-    let remove_abandoned = Extension::RemoveAbandoned {
+    let remove_abandoned = Command::RemoveAbandoned {
         client: "c".into(),
         connected_at_ms: 1000,
     };
-    let claim = Extension::ClaimRetained {
+    let claim = Command::ClaimRetained {
         client: "c".into(),
         version: 1,
     };
     assert!(is_unbounded(&guarded(remove)));
-    assert!(is_unbounded(&guarded(remove_abandoned.into())));
+    assert!(is_unbounded(&guarded(remove_abandoned)));
     assert!(!is_unbounded(&guarded(Command::no_op())));
-    assert!(!is_unbounded(&claim.into()));
+    assert!(!is_unbounded(&claim));
 }
 
 fn dropped(event: &Event) -> Option<String> {

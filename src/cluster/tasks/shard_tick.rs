@@ -21,7 +21,7 @@ use self::outage::Outage;
 use crate::env::blocking::spawn_write;
 use crate::env::clock::{aligned_deadline, sleep_aligned};
 use crate::group::{Group, SNAPSHOT_LOG_BYTES};
-use crate::replica::{Command, ExpiryBatch, Extension, Incarnation, NodeId, Position, ShardId};
+use crate::replica::{Command, ExpiryBatch, Incarnation, NodeId, Position, ShardId};
 use crate::shard::Shard;
 use crate::state::ClusterState;
 
@@ -238,7 +238,7 @@ fn configure(node: &Arc<ClusterState>, shard: &Arc<Shard>, in_flight: &Arc<Mutex
     let (present_version, present_grace_s) = shard.state.read().configured();
     let is_due = present_version < version || (present_grace_s != grace_s && shard.leads());
     if is_due && !std::mem::replace(&mut in_flight.lock().rules, true) {
-        let command = Extension::Configure { version, grace_s }.into();
+        let command = Command::Configure { version, grace_s };
         submit(node, shard, command, in_flight, |in_flight| {
             in_flight.rules = false
         });
@@ -259,7 +259,7 @@ fn set_member_wait(node: &Arc<ClusterState>, shard: &Arc<Shard>, in_flight: &Arc
         submit(
             node,
             shard,
-            Extension::SetMemberWait { seconds }.into(),
+            Command::SetMemberWait { seconds },
             in_flight,
             |in_flight| in_flight.member_wait = false,
         );

@@ -49,6 +49,7 @@ pub(super) async fn run(cluster: Cluster, buffer: BufferSettings, wait: Duration
             let command = Command::Consumer(Box::new(ConsumerCommand {
                 name: NAME.into(),
                 action,
+                drop_detail: None,
             }));
             // After a failure, the next round tries again.
             if cluster.submit(shard, command).await.is_err() {

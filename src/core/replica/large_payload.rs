@@ -15,6 +15,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::command::Command;
+use super::format::EncodedCommand;
 use super::message::{Place, place};
 use crate::mqtt::Message;
 
@@ -40,14 +41,24 @@ pub fn cut(mut command: Command) -> Cut {
     {
         return Cut::Small(command);
     }
-    if let Command::Channel(inner) = &mut command
-        && let Some(body) = inner.take_large_body()
-    {
+    let of_channel = if let Command::Channel(inner) = &mut command {
+        inner.take_large_body()
+    } else {
+        None
+    };
+    let whole = |command, cut| Command::Whole {
+        command: Box::new(command),
+        cut,
+    };
+    if let Some(body) = of_channel {
         return Cut::Large {
-            command: Command::Whole {
-                command: Box::new(command),
-                cut: Vec::new(),
-            },
+            command: whole(command, Vec::new()),
+            body,
+        };
+    }
+    if let Some((command, body)) = EncodedCommand::cut(&command) {
+        return Cut::Large {
+            command: whole(command, Vec::new()),
             body,
         };
     }
@@ -64,10 +75,7 @@ pub fn cut(mut command: Command) -> Cut {
         cut.push(at);
     }
     Cut::Large {
-        command: Command::Whole {
-            command: Box::new(command),
-            cut,
-        },
+        command: whole(command, cut),
         body,
     }
 }
@@ -102,6 +110,7 @@ pub(super) fn messages_mut(command: &mut Command) -> Vec<&mut Arc<Message>> {
     match command {
         Command::Enqueue { message, .. }
         | Command::Receive { message, .. }
+        | Command::StoreCopy { message, .. }
         | Command::Retain { message } => vec![message],
         Command::QueueRetained(page) => page
             .entries
@@ -142,6 +151,39 @@ pub(super) fn messages_mut(command: &mut Command) -> Vec<&mut Arc<Message>> {
         | Command::Consumer(_)
         | Command::ExpireUnheard { .. }
         | Command::Channel(_)
-        | Command::Whole { .. } => Vec::new(),
+        | Command::Whole { .. }
+        | Command::Access(_)
+        | Command::SaveCheckpoint { .. }
+        | Command::Encoded(_)
+        | Command::DiscardDamaged { .. }
+        | Command::Purge { .. }
+        | Command::EndGroup { .. }
+        | Command::SetMemberWait { .. }
+        | Command::AwaitMember { .. }
+        | Command::ExemptHeld { .. }
+        | Command::ClaimRetained { .. }
+        | Command::Withhold { .. }
+        | Command::WithholdShared { .. }
+        | Command::CancelWill { .. }
+        | Command::RemoveAbandoned { .. }
+        | Command::Configure { .. }
+        | Command::With { .. }
+        | Command::SetExcessMax(_)
+        | Command::DropExcess { .. }
+        | Command::RestartDeadlines
+        | Command::SetWindow { .. }
+        | Command::ReturnAssigned { .. }
+        | Command::SetUnconfirmed { .. }
+        | Command::Announce { .. }
+        | Command::CheckAllWills(_)
+        | Command::DecideWills(_)
+        | Command::RecordLogin { .. }
+        | Command::SetShortage(_)
+        | Command::EndLost { .. }
+        | Command::DropRefused { .. }
+        | Command::ClaimCopy(_)
+        | Command::QueueCopies { .. }
+        | Command::ForgetCopies(_)
+        | Command::ReviewBacklog { .. } => Vec::new(),
     }
 }

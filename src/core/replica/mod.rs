@@ -47,8 +47,8 @@ pub mod time;
 
 pub use apply::ExpiryBatch;
 pub use command::{
-    Batch, Command, CommandOption, ConnectCommand, Extension, Identity, Proposal, RoutingOptions,
-    Subject, Target, Targets,
+    Batch, Command, CommandOption, ConnectCommand, Identity, Proposal, RoutingOptions, Subject,
+    Target, Targets,
 };
 
 pub use event::{Event, OutboxEvent, Outcome, Position};

@@ -1,13 +1,13 @@
 //! The rules by which a shard applies its commands.
 //!
 //! A released command must have the same effect on nodes of every release. So a shard changes that
-//! effect only after `Extension::Configure`, which all replicas apply at the same place in the log.
+//! effect only after `Command::Configure`, which all replicas apply at the same place in the log.
 
 use serde::{Deserialize, Serialize};
 
 use super::since;
 
-/// The content of the last `Extension::Configure`, or all 0. The order of the fields is part of the
+/// The content of the last `Command::Configure`, or all 0. The order of the fields is part of the
 /// data format.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Rules {

@@ -40,6 +40,6 @@ pub(crate) const SINGLE_SHARD_LIMITS: u16 = 11;
 /// A publisher's user property cannot change the reason of a drop.
 pub const ESCAPED_DROP_DETAILS: u16 = 11;
 
-/// `Extension::ReviewBacklog`: a shared subscription that holds messages waits however its last
+/// `Command::ReviewBacklog`: a shared subscription that holds messages waits however its last
 /// member has left.
 pub const BACKLOG_WAITS: u16 = 12;

@@ -303,6 +303,7 @@ pub(super) fn connect(client: &str, connection: ConnectionRef) -> ConnectCommand
         discard_oldest: false,
         lifecycle: true,
         take_over: super::command::TakeOver::Any,
+        is_for_owner: false,
     }
 }
 

@@ -432,6 +432,7 @@ pub(super) fn submit(
         ConsumerCommand {
             name: name.into(),
             action,
+            drop_detail: None,
         },
     )
 }
@@ -458,7 +459,7 @@ pub(super) async fn set_expiry(cluster: &Cluster, name: &str, keep_expired: bool
         return false;
     };
     let Some(command) = change else { return true };
-    let outcome = cluster.submit_everywhere(shard, Command::Consumer(Box::new(command)));
+    let outcome = cluster.submit_everywhere(shard, command);
     matches!(outcome.await, Ok(Outcome::Done))
 }
 

@@ -54,16 +54,13 @@ impl Finished {
         name: &str,
         epoch: u64,
     ) -> impl Iterator<Item = ConsumerCommand> {
-        self.0.into_iter().map(move |Part { steps, detail }| {
-            let command = ConsumerCommand {
+        self.0
+            .into_iter()
+            .map(move |Part { steps, detail }| ConsumerCommand {
                 name: name.into(),
                 action: ConsumerAction::Acknowledge { epoch, steps },
-            };
-            match detail {
-                Some(detail) => command.with_drop_detail(&detail),
-                None => command,
-            }
-        })
+                drop_detail: detail.map(Into::into),
+            })
     }
 }
 

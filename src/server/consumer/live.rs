@@ -339,6 +339,7 @@ fn connect(client: &ByteString, connection: ConnectionRef) -> Command {
         discard_oldest: false,
         lifecycle: false,
         take_over: TakeOver::Any,
+        is_for_owner: false,
     }))
 }
 

@@ -547,6 +547,7 @@ impl Runner<'_> {
         self.submit(ConsumerCommand {
             name: self.spec.name.as_str().into(),
             action: ConsumerAction::Reserve { epoch, through },
+            drop_detail: None,
         })
     }
 

@@ -235,10 +235,7 @@ impl Leader<'_> {
                 revision,
                 text: serde_json::to_string(&positions).ok()?.into(),
             };
-            self.submit(Command::Consumer(Box::new(
-                checkpoint.into_command(CHECKPOINT),
-            )))
-            .await?;
+            self.submit(checkpoint.into_command(CHECKPOINT)).await?;
             self.saved = positions;
             self.saved_at = Instant::now();
         }

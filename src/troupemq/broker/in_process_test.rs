@@ -251,6 +251,7 @@ fn snapshot_after_an_event(shard: ShardId) -> State {
         discard_oldest: false,
         lifecycle: true,
         take_over: TakeOver::Any,
+        is_for_owner: false,
     };
     apply(&mut state, 1, Command::Connect(Arc::new(connect)));
     let through = state.outbox_bounds().0;

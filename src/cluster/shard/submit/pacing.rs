@@ -127,7 +127,8 @@ impl<'a> Pacer<'a> {
             } else if queues_only_events(command) {
                 has_events = true;
             } else {
-                has_others |= !is_acknowledgement(command) && !command.is_retained_claim();
+                has_others |= !is_acknowledgement(command)
+                    && !matches!(command, Command::ClaimRetained { .. });
             }
         }
         self.expected.remove(handshakes);
@@ -201,7 +202,7 @@ fn is_handshake(command: &Command) -> bool {
     command.connecting().is_some()
         || command.is_end()
         || matches!(command, Command::Subscribe { .. })
-        || command.wrapped().is_some_and(|inner| is_handshake(&inner))
+        || matches!(command, Command::With { command, .. } if is_handshake(command))
 }
 
 /// Whether the command only queues lifecycle events, for which no client waits.

@@ -9,7 +9,7 @@ use super::*;
 use crate::mqtt::Message;
 use crate::replica::command::TakeCommand;
 use crate::replica::large_payload::Cut;
-use crate::replica::{CommandOption, ConnectionRef, Extension, Position, ShardId};
+use crate::replica::{Command, CommandOption, ConnectionRef, Position, ShardId};
 use crate::shard::submit::pending::pending_test;
 
 const CONNECTION: ConnectionRef = ConnectionRef {
@@ -43,7 +43,7 @@ fn acknowledgement() -> Command {
 
 fn claim() -> Command {
     let client = "c".into();
-    Extension::ClaimRetained { client, version: 1 }.into()
+    Command::ClaimRetained { client, version: 1 }
 }
 
 /// Queues one message from an outbox.
@@ -233,9 +233,9 @@ fn a_message_does_not_wait_for_handshakes() {
 
 #[test]
 fn a_subscribe_with_a_retained_match_is_a_handshake() {
-    let subscribe = Extension::With {
+    let subscribe = Command::With {
         options: vec![CommandOption::StartCursors],
         command: Box::new(handshake()),
     };
-    assert!(is_handshake(&subscribe.into()));
+    assert!(is_handshake(&subscribe));
 }

@@ -806,7 +806,11 @@ impl Sent {
 fn is_acknowledgement(command: &Command) -> bool {
     matches!(
         command,
-        Command::Acknowledge { .. } | Command::AcknowledgeShared { .. } | Command::Consumer(_)
+        Command::Acknowledge { .. }
+            | Command::AcknowledgeShared { .. }
+            | Command::Consumer(_)
+            | Command::SaveCheckpoint { .. }
+            | Command::Access(_)
     ) || matches!(command, Command::Channel(command) if command.is_of_consumer())
 }
 
@@ -836,8 +840,7 @@ fn publisher(command: &Command) -> Option<&ByteString> {
         Command::Enqueue { message, .. } | Command::Retain { message } => message.publisher(),
         Command::Receive { client, .. } => Some(client),
         Command::Whole { command, .. } => publisher(command),
-        Command::Channel(command) => command.adds_to(),
-        _ => None,
+        _ => command.adds_to_channel(),
     }
 }
 

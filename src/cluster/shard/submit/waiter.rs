@@ -91,7 +91,8 @@ impl Waiter {
     pub(super) fn for_command(self, command: &Command) -> Self {
         Self {
             is_volatile: self.is_volatile || retains_qos0(command),
-            never_gives_up: retains_qos0(command) || command.is_retained_claim(),
+            never_gives_up: retains_qos0(command)
+                || matches!(command, Command::ClaimRetained { .. }),
             ..self
         }
     }

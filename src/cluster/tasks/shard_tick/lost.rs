@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 use super::{EXPIRE_OUTBOX_FRACTION, InFlight, TICK};
 use crate::env::clock::sleep_aligned;
 use crate::fault_injection::{InjectedFault, is_injected};
-use crate::replica::{Command, Extension, Incarnation, LostScan, NodeId};
+use crate::replica::{Command, Incarnation, LostScan, NodeId};
 use crate::shard::Shard;
 use crate::state::ClusterState;
 
@@ -71,13 +71,13 @@ async fn end_connections(
             tokio::task::yield_now().await;
             continue;
         }
-        let step = Extension::EndLost {
+        let step = Command::EndLost {
             node: of,
             incarnation,
             clients,
         };
         let submitted = Instant::now();
-        apply(node, shard, step.into()).await?;
+        apply(node, shard, step).await?;
         let pause = pause_after(submitted.elapsed(), &mut fastest);
         if shard.outbox_bytes() >= shard.outbox_bytes_max() / EXPIRE_OUTBOX_FRACTION {
             sleep_aligned(TICK).await;

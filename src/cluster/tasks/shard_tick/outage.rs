@@ -2,7 +2,7 @@
 //!
 //! The log does not show an outage, because an idle shard has no entries either. So a node suspects
 //! one when it starts, lacks a majority, or finds all nodes stopping. If it then leads the shard, it
-//! lets nothing expire until `Extension::RestartDeadlines` is applied. If it follows, the leader has
+//! lets nothing expire until `Command::RestartDeadlines` is applied. If it follows, the leader has
 //! either done that or has served all along.
 
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 
 use crate::env::clock::monotonic_ms;
 use crate::leadership::drain;
-use crate::replica::Extension;
+use crate::replica::Command;
 use crate::shard::Shard;
 use crate::state::ClusterState;
 
@@ -70,10 +70,9 @@ impl Outage {
             Phase::Following { since_ms }
         } else if !view.leads {
             Phase::Over
-        } else if let Ok(outcome) =
-            shard
-                .submitter
-                .submit(Extension::RestartDeadlines.into(), &view, None)
+        } else if let Ok(outcome) = shard
+            .submitter
+            .submit(Command::RestartDeadlines, &view, None)
         {
             let outage = self.clone();
             tokio::spawn(async move { outage.finish_restart(outcome.await.is_ok()) });

@@ -6,7 +6,7 @@ use bytestring::ByteString;
 /// had no effect. Each can be repeated.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum AccessCommand {
-    /// Sets or removes a record if its text is `expected`.
+    /// Sets or removes a record if its text is `expected`. An empty text counts as none.
     Replace {
         key: ByteString,
         expected: Option<ByteString>,

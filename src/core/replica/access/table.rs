@@ -140,9 +140,11 @@ impl AccessTable {
                 expected,
                 text,
             } => {
-                let is_expected = self.get(key).map(|present| &**present) == expected.as_deref();
+                let [expected, text] =
+                    [expected, text].map(|it| it.as_deref().filter(|it| !it.is_empty()));
+                let is_expected = self.get(key).map(|present| &**present) == expected;
                 if is_expected {
-                    self.replace(key, text.as_deref(), dirty);
+                    self.replace(key, text, dirty);
                 }
                 is_expected
             }

@@ -53,11 +53,15 @@ impl State {
         progress.is_some_and(|it| it.incarnation == incarnation && !it.is_dead(incarnation))
     }
 
-    /// Applies a `RetainedPage::for_copy`. It needs no claim.
-    pub(super) fn store_copy(&mut self, scope: &Scope, page: &RetainedPage) -> Outcome {
-        let Some((digest, message)) = page.copy_to_store() else {
+    pub(super) fn store_copy(
+        &mut self,
+        scope: &Scope,
+        digest: PayloadDigest,
+        message: &Message,
+    ) -> Outcome {
+        if message.payload.is_empty() {
             return Outcome::Refused(ReasonCode::UnspecifiedError);
-        };
+        }
         if self.retained.copies.payload(&digest).is_some() {
             return Outcome::Done;
         }

@@ -9,6 +9,7 @@ use super::CLAIM_MS;
 use crate::mqtt::{Message, QoS, ReasonCode, SubscriptionIds};
 use crate::replica::command::restore::{Restore, Step};
 use crate::replica::command::{ConnectCommand, PartCommand, QueueStep};
+use crate::replica::format::body_of;
 use crate::replica::large_payload::{Cut, PART_BYTES, cut, with_payload};
 use crate::replica::outbox::message_of_event;
 use crate::replica::queues::{QueueEntry, RETAINED_ORIGIN_MAX};
@@ -17,7 +18,7 @@ use crate::replica::repair::{Source, Wanted};
 use crate::replica::retained::cursor::{RetainedEntry, RetainedPage};
 use crate::replica::retained::{COPY_UNUSED_MS, RetainedCopy};
 use crate::replica::testing::{Bench, Disk, LEADER, connect, expiring, message, on};
-use crate::replica::{Command, Event, Extension, Outcome, PayloadDigest, QueueOwner, State};
+use crate::replica::{Command, Event, Outcome, PayloadDigest, QueueOwner, State};
 use crate::signal::DropReason;
 
 const MEDIUM: usize = 100_000;
@@ -72,8 +73,7 @@ fn submitted(command: Command) -> Vec<Command> {
 }
 
 fn upload(message: &Message) -> Vec<Command> {
-    let page = RetainedPage::for_copy(message, digest(message));
-    submitted(Command::QueueRetained(Box::new(page)))
+    submitted(Command::store_copy(message, digest(message)))
 }
 
 fn run_all(bench: &mut Bench, commands: Vec<Command>) {
@@ -100,7 +100,7 @@ fn page(device: usize, messages: impl IntoIterator<Item = Arc<Message>>) -> Box<
 fn referring(device: usize, large: &Message) -> Command {
     let page = page(device, [message("a"), with_payload(large, Bytes::new())]);
     let digests = vec![None, Some(digest(large))];
-    Extension::QueueCopies { page, digests }.into()
+    Command::QueueCopies { page, digests }
 }
 
 /// The same page in the form of cluster version 10.
@@ -200,7 +200,7 @@ fn the_shard_of_a_retained_message_queues_it_without_an_upload_until_it_is_repla
     let named = |device| {
         let page = page(device, [message("a"), Arc::clone(&header)]);
         let digests = vec![None; 2];
-        Command::from(Extension::QueueCopies { page, digests })
+        Command::QueueCopies { page, digests }
     };
     run_all(&mut bench, vec![named(0)]);
     disk.write(&mut bench.state);
@@ -278,7 +278,7 @@ fn one_node_has_the_claim_until_it_dies_or_does_not_upload() {
     let claims = |bench: &mut Bench, node| {
         disk.write(&mut bench.state);
         bench.state = disk.load(0);
-        let claim = Extension::ClaimCopy(digest(&file)).into();
+        let claim = Command::ClaimCopy(digest(&file));
         bench.run_from(node, 1, claim).0 == Some(Outcome::Done)
     };
     assert!(claims(&mut bench, 2) && !claims(&mut bench, 3) && !claims(&mut bench, 2));
@@ -341,7 +341,7 @@ fn a_tenant_is_charged_as_for_a_whole_page() {
         bench.run(if is_referring {
             page.entries[0].message = with_payload(&file, Bytes::new());
             let digests = vec![Some(digest(&file))];
-            Extension::QueueCopies { page, digests }.into()
+            Command::QueueCopies { page, digests }
         } else {
             Command::QueueRetained(page)
         });
@@ -446,7 +446,7 @@ fn a_retained_file_that_was_restored_after_its_download_is_queued_without_a_copy
     for device in 1..DEVICES {
         let page = page(device, [message("a"), Arc::clone(&header)]);
         let digests = vec![None; 2];
-        let command = Command::from(Extension::QueueCopies { page, digests });
+        let command = Command::QueueCopies { page, digests };
         run_all(&mut bench, vec![command]);
         disk.write(&mut bench.state);
         assert_eq!(bench.state.stored_payload_count(), 1);
@@ -462,19 +462,19 @@ fn the_commands_and_the_record_keep_their_encodings() {
         \xb0\x03\x61\xa3\x96\x17\x7a\x9c\xb4\x10\xff\x61\xf2\x00\x15\xad";
     let page = page(0, []);
     let digests = vec![None, Some(digest)];
-    let extensions: [(Extension, &[u8]); 3] = [
-        (Extension::ClaimCopy(digest), b"\x01\x1a"),
+    let commands: [(Command, &[u8]); 3] = [
+        (Command::ClaimCopy(digest), b"\x01\x1a"),
         (
-            Extension::QueueCopies { page, digests },
+            Command::QueueCopies { page, digests },
             b"\x01\x1b\x02d0\x01\x01\x01\x00\x00\x02\x00\x01",
         ),
-        (Extension::ForgetCopies(vec![digest]), b"\x01\x1c\x01"),
+        (Command::ForgetCopies(vec![digest]), b"\x01\x1c\x01"),
     ];
-    for (extension, start) in extensions {
-        assert_eq!(encode(&extension), [start, sha256].concat());
+    for (command, start) in commands {
+        assert_eq!(body_of(&command), [start, sha256].concat());
     }
     let retained = with_payload(&message("t"), Bytes::from_static(b"abc"));
-    let store = Command::QueueRetained(Box::new(RetainedPage::for_copy(&retained, digest)));
+    let store = Command::store_copy(&retained, digest);
     let operator = b"\xfd\xff\xff\xff\xff\xff\xff\xff\xff".repeat(3);
     let fields: [&[u8]; 5] = [
         b"\x01\x1c\x00",
@@ -484,6 +484,10 @@ fn the_commands_and_the_record_keep_their_encodings() {
         b"\x00\x00\x00\x00\x09publisher\x01\x00\x00",
     ];
     assert_eq!(encode(&store), fields.concat());
+    assert_eq!(
+        crate::replica::records::decode(b"", &fields.concat()),
+        Ok(store)
+    );
 
     let key = RecordKey::RetainedCopy(digest).encode();
     assert_eq!(key, [b"\x32", sha256].concat());
@@ -546,7 +550,7 @@ proptest! {
             let (command, of_model) = match op {
                 Op::Upload(number) => (upload(file(number)).remove(0), Command::no_op()),
                 Op::Forget(number) => {
-                    (Extension::ForgetCopies(vec![digest(file(number))]).into(), Command::no_op())
+                    (Command::ForgetCopies(vec![digest(file(number))]), Command::no_op())
                 }
                 Op::Queue { file: number, device } if replica.state.has_copy(&digest(file(number))) => {
                     (referring(device, file(number)), whole(device, file(number)))

@@ -27,7 +27,7 @@ impl State {
         options: &[CommandOption],
         command: &Command,
     ) -> Outcome {
-        if command.wrapped().is_some() {
+        if matches!(command, Command::With { .. }) {
             return Outcome::Refused(ReasonCode::UnspecifiedError);
         }
         let mut is_identified = false;

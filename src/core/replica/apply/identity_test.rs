@@ -3,10 +3,10 @@
 use crate::mqtt::QoS;
 use crate::replica::channel::{ChannelCommand, ChannelKey, Pattern};
 use crate::replica::command::{
-    Command, CommandOption, ConnectCommand, Extension, Identity, RoutingOptions, Subject, Target,
-    Targets,
+    Command, CommandOption, ConnectCommand, Identity, RoutingOptions, Subject, Target, Targets,
 };
 use crate::replica::event::Outcome;
+use crate::replica::format::body_of;
 use crate::replica::ids::ConnectionRef;
 use crate::replica::records::encode;
 use crate::replica::sessions::Lifetime;
@@ -16,13 +16,10 @@ use crate::replica::testing::{
 };
 
 fn configure(bench: &mut Bench) {
-    bench.run(
-        Extension::Configure {
-            version: IDENTITIES,
-            grace_s: 0,
-        }
-        .into(),
-    );
+    bench.run(Command::Configure {
+        version: IDENTITIES,
+        grace_s: 0,
+    });
 }
 
 fn start_clean(bench: &mut Bench) {
@@ -85,11 +82,10 @@ fn a_command_for_a_session_does_not_change_the_next_one() {
             connection: ConnectionRef::OPERATOR,
             subscriptions: vec![subscription("t", QoS::AtLeastOnce)],
         },
-        Extension::RemoveAbandoned {
+        Command::RemoveAbandoned {
             client: "c".into(),
             connected_at_ms: 0,
-        }
-        .into(),
+        },
     ] {
         check(&Subject::Session("c".into()), start_clean, &command);
     }
@@ -176,11 +172,11 @@ fn the_encodings_never_change() {
         subject: Subject::Connection("c".into()),
         number: 7,
     };
-    let with = Extension::With {
+    let with = Command::With {
         options: vec![CommandOption::OnlyFor(identity)],
         command: Box::new(Command::no_op()),
     };
-    assert_eq!(encode(&with), [1, 12, 1, 0, 1, 1, b'c', 7, 14, 0, 0]);
+    assert_eq!(body_of(&with), [1, 12, 1, 0, 1, 1, b'c', 7, 14, 0, 0]);
 
     let mut targets = Targets::default();
     targets.options = Some(RoutingOptions {

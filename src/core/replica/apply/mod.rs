@@ -26,10 +26,8 @@ mod retained_cursor_test;
 use self::scope::Scope;
 use crate::fault_injection::{InjectedFault, is_injected};
 use crate::mqtt::ReasonCode;
-use crate::replica::channel::{ChannelOutcome, ChannelRefusal};
-use crate::replica::command::{
-    Batch, Command, Extension, Operation, Proposal, carries_node_condition,
-};
+
+use crate::replica::command::{Batch, Command, Proposal};
 use crate::replica::event::{Answer, Applied, Outcome};
 use crate::replica::ids::{Incarnation, NodeId};
 use crate::replica::records::{QueueOwner, RecordKey};
@@ -140,11 +138,7 @@ impl State {
             } => {
                 let ending = Ending {
                     initiator: *initiator,
-                    reason_code: if carries_node_condition(*initiator, *reason_code) {
-                        None
-                    } else {
-                        *reason_code
-                    },
+                    reason_code: reason_code.filter(|_| *initiator != Initiator::Unspecified),
                     is_interrupted: *initiator == Initiator::Unspecified
                         && *reason_code == Some(ReasonCode::ServerShuttingDown.byte()),
                     waits_in_version_8: *initiator != Initiator::Client
@@ -156,7 +150,43 @@ impl State {
                 };
                 self.disconnect(scope, client, *connection, &ending);
             }
+            Command::Kick {
+                client,
+                reason_code,
+                will,
+            } => self.kick(scope, client, *reason_code, *will, false),
+            Command::RemoveSession {
+                client,
+                reason_code,
+                will,
+            } => self.kick(scope, client, *reason_code, *will, true),
+            Command::RemoveAbandoned {
+                client,
+                connected_at_ms,
+            } => self.remove_abandoned(scope, client, *connected_at_ms),
             Command::NodeDown { node, incarnation } => self.node_down(scope, *node, *incarnation),
+            Command::EndLost {
+                node,
+                incarnation,
+                clients,
+            } => self.end_lost(scope, *node, *incarnation, clients),
+            Command::RestartDeadlines => self.restart_deadlines(scope.now_ms),
+
+            Command::CancelWill {
+                client,
+                connected_at_ms,
+            } => self.cancel_will(scope, client, *connected_at_ms),
+            Command::CheckAllWills(checks_all) => self
+                .sessions
+                .due_wills
+                .set_checks_all(*checks_all, &mut self.dirty),
+            Command::DecideWills(decisions) => self.decide_wills(scope, decisions),
+            Command::RecordLogin {
+                client,
+                connection,
+                login,
+            } => self.record_login(client, *connection, login),
+
             Command::Subscribe {
                 client,
                 connection,
@@ -171,6 +201,7 @@ impl State {
             } => {
                 return self.unsubscribe(scope, client, *connection, filters);
             }
+
             Command::Enqueue { message, targets } => {
                 return self.enqueue(scope, message, targets, self.queues.bounds());
             }
@@ -192,124 +223,18 @@ impl State {
             } => self
                 .sessions
                 .release(client, *connection, *packet_id, &mut self.dirty),
+
             Command::Acknowledge {
                 client,
                 connection,
                 steps,
             } => self.acknowledge(scope, client, *connection, steps),
-            Command::AcknowledgeShared { group, steps } => {
-                self.acknowledge_shared(scope, group, steps)
-            }
-            Command::AssignShared { group, assignments } => {
-                self.assign_shared(scope, group, assignments, false)
-            }
-            Command::AssignSharedFrom { group, assignments } => {
-                self.assign_shared(scope, group, assignments, true)
-            }
-            Command::LendShared {
-                group,
-                from,
-                through,
-            } => self
-                .groups
-                .reserve(group, *from, *through, &mut self.due, &mut self.dirty),
-            Command::RemoveGroup { group, next_seq } => self.remove_group(scope, group, *next_seq),
-            Command::QueueRetained(page) => return self.queue_retained(scope, page),
-            Command::Restore(restore) => self.restore(scope, restore),
-            Command::Channel(command) => return self.apply_operation(scope, command.operation()),
-            Command::Consumer(command) => return self.apply_operation(scope, command.operation()),
-            Command::Retain { message } => return self.retain(scope, message),
-            Command::Take(take) => return self.take(scope, take),
-            Command::TrimOutbox { through } => self.trim_outbox(*through),
-            Command::Expire { limit } => self.expire(scope, *limit, true),
-            Command::ExpireUnheard { limit } => self.expire(scope, *limit, false),
-            Command::SetLimits(limits) => self.queues.set_limits(*limits, &mut self.dirty),
-            Command::RemoveSession {
+            Command::SetWindow {
                 client,
-                reason_code,
-                will,
-            } => self.kick(scope, client, *reason_code, *will, true),
-            Command::Kick {
-                client,
-                reason_code,
-                will,
-            } => self.kick(scope, client, *reason_code, *will, false),
-            Command::Discard { client, seqs } => {
-                self.purge(scope, &QueueOwner::Session(client.clone()), seqs)
-            }
-            Command::Declare(declare) => self.declare(scope, declare),
-            Command::Part(part) => self.take_part(scope, part),
-            Command::Whole { command, cut } => return self.apply_whole(scope, command, cut),
-            Command::ClockSkew { skew_ms } => self.store_clock_skew(scope.origin.0, *skew_ms),
-            Command::Unheard(command) => return self.apply_bypassing_outbox(scope, command),
-        }
-        Outcome::Done
-    }
-
-    fn apply_operation(&mut self, scope: &mut Scope, operation: Operation<'_>) -> Outcome {
-        let done_if = |has_effect| {
-            if has_effect {
-                Outcome::Done
-            } else {
-                Outcome::Stale
-            }
-        };
-        match operation {
-            Operation::Consumer {
-                name,
-                action,
-                drop_detail,
-            } => self.apply_consumer(scope, name, action, drop_detail),
-            Operation::SaveCheckpoint { name, checkpoint } => done_if(
-                self.sessions
-                    .save_checkpoint(name, checkpoint, &mut self.due, &mut self.dirty),
-            ),
-            Operation::Access(command) => {
-                done_if(self.access.apply(&command, scope.now_ms, &mut self.dirty))
-            }
-            Operation::Channel(command) => Outcome::Channel(self.apply_channel(scope, command)),
-            Operation::Durable(command) => {
-                let (node, incarnation, _) = scope.origin;
-                let applied = self
-                    .update_channels()
-                    .apply_durable((node, incarnation), &command);
-                Outcome::Channel(applied.unwrap_or_else(ChannelOutcome::Refused))
-            }
-            Operation::Extension(extension) => self.apply_extension(scope, &extension),
-            Operation::MalformedAccess => Outcome::Stale,
-            Operation::MalformedDurable => {
-                Outcome::Channel(ChannelOutcome::Refused(ChannelRefusal::NotFound))
-            }
-            Operation::MalformedExtension => Outcome::Refused(ReasonCode::UnspecifiedError),
-        }
-    }
-
-    fn apply_extension(&mut self, scope: &mut Scope, extension: &Extension) -> Outcome {
-        match extension {
-            Extension::DiscardDamaged { owner, epoch, seqs } => {
-                self.discard_damaged(scope, owner, *epoch, seqs)
-            }
-            Extension::Purge { owner, seqs } => self.purge(scope, owner, seqs),
-            Extension::EndGroup {
-                group,
-                next_seq,
-                annotation,
-            } => self.end_group(scope, group, *next_seq, annotation),
-            Extension::SetMemberWait { seconds } => {
-                self.waits.set_seconds(*seconds, &mut self.dirty)
-            }
-            Extension::Announce {
-                expected,
-                texts,
-                messages,
-            } => return self.announce(scope, expected, texts, messages),
-            Extension::RestartDeadlines => self.restart_deadlines(scope.now_ms),
-            Extension::AwaitMember { client } => self.await_member(scope, client),
-            Extension::ExemptHeld { group, held } => {
-                self.groups.update_held(group, *held, &mut self.dirty)
-            }
-            Extension::ClaimRetained { client, version } => self.claim(scope, client, *version),
-            Extension::Withhold {
+                connection,
+                window,
+            } => return self.set_window(client, *connection, *window),
+            Command::Withhold {
                 client,
                 connection,
                 seqs,
@@ -318,77 +243,138 @@ impl State {
                     state.acknowledge(scope, client, *connection, steps)
                 });
             }
-            Extension::SetWindow {
-                client,
-                connection,
-                window,
-            } => return self.set_window(client, *connection, *window),
-            Extension::ReturnAssigned {
-                client,
-                connection,
-                seqs,
-            } => self.return_assigned(scope, client, *connection, seqs),
-            Extension::SetUnconfirmed {
-                client,
-                connection,
-                values,
-            } => return self.set_unconfirmed(client, *connection, values),
-            Extension::WithholdShared { group, seqs } => {
-                self.withhold(scope, seqs, |state, scope, steps| {
-                    state.acknowledge_shared(scope, group, steps)
-                });
-            }
-            Extension::CheckAllWills(checks_all) => self
-                .sessions
-                .due_wills
-                .set_checks_all(*checks_all, &mut self.dirty),
-            Extension::DecideWills(decisions) => self.decide_wills(scope, decisions),
-            Extension::RecordLogin {
-                client,
-                connection,
-                login,
-            } => self.record_login(client, *connection, login),
-            Extension::CancelWill {
-                client,
-                connected_at_ms,
-            } => self.cancel_will(scope, client, *connected_at_ms),
-            Extension::RemoveAbandoned {
-                client,
-                connected_at_ms,
-            } => self.remove_abandoned(scope, client, *connected_at_ms),
-            Extension::Configure { version, grace_s } => {
-                self.rules.version = self.rules.version.max(*version);
-                self.rules.grace_s = *grace_s;
-                self.dirty.mark(RecordKey::Rules);
-            }
-            Extension::With { options, command } => {
-                return self.apply_with(scope, options, command);
-            }
-            Extension::SetExcessMax(max) => self.excesses.set_max(*max, &mut self.dirty),
-            Extension::SetShortage(shortage) => {
-                self.excesses.set_shortage(*shortage, &mut self.dirty)
-            }
-            Extension::DropExcess { owner } => self.drop_excess(scope, owner),
-            Extension::EndLost {
-                node,
-                incarnation,
-                clients,
-            } => self.end_lost(scope, *node, *incarnation, clients),
-            Extension::DropRefused {
+            Command::DropRefused {
                 client,
                 connection,
                 group,
                 seq,
                 refusal,
-            } => self.drop_refused(scope, (client, *connection), group.as_ref(), *seq, refusal),
-            Extension::ClaimCopy(digest) => return self.claim_copy(scope, *digest),
-            Extension::QueueCopies { page, digests } => {
-                return self.queue_copies(scope, page, digests);
+            } => self.drop_refused(
+                scope,
+                (client, *connection),
+                group.as_deref(),
+                *seq,
+                refusal,
+            ),
+            Command::Purge { owner, seqs } => self.purge(scope, owner, seqs),
+            Command::Discard { client, seqs } => {
+                self.purge(scope, &QueueOwner::Session(client.clone()), seqs)
             }
-            Extension::ForgetCopies(digests) => self.forget_copies(digests),
-            Extension::ReviewBacklog { group, finished } => {
+            Command::DiscardDamaged { owner, epoch, seqs } => {
+                self.discard_damaged(scope, owner, *epoch, seqs)
+            }
+            Command::DropExcess { owner } => self.drop_excess(scope, owner),
+
+            Command::Declare(declare) => self.declare(scope, declare),
+            Command::LendShared {
+                group,
+                from,
+                through,
+            } => self
+                .groups
+                .reserve(group, *from, *through, &mut self.due, &mut self.dirty),
+            Command::AcknowledgeShared { group, steps } => {
+                self.acknowledge_shared(scope, group, steps)
+            }
+            Command::WithholdShared { group, seqs } => {
+                self.withhold(scope, seqs, |state, scope, steps| {
+                    state.acknowledge_shared(scope, group, steps)
+                });
+            }
+            Command::AssignShared { group, assignments } => {
+                self.assign_shared(scope, group, assignments, false)
+            }
+            Command::AssignSharedFrom { group, assignments } => {
+                self.assign_shared(scope, group, assignments, true)
+            }
+            Command::ReturnAssigned {
+                client,
+                connection,
+                seqs,
+            } => self.return_assigned(scope, client, *connection, seqs),
+            Command::ExemptHeld { group, held } => {
+                self.groups.update_held(group, *held, &mut self.dirty)
+            }
+            Command::AwaitMember { client } => self.await_member(scope, client),
+            Command::ReviewBacklog { group, finished } => {
                 self.review_backlog(scope, group, finished)
             }
+            Command::RemoveGroup { group, next_seq } => self.remove_group(scope, group, *next_seq),
+            Command::EndGroup {
+                group,
+                next_seq,
+                annotation,
+            } => self.end_group(scope, group, *next_seq, annotation),
+
+            Command::Retain { message } => return self.retain(scope, message),
+            Command::ClaimRetained { client, version } => self.claim(scope, client, *version),
+            Command::QueueRetained(page) => return self.queue_page(scope, page, &[]),
+            Command::QueueCopies { page, digests } => {
+                return self.queue_copies(scope, page, digests);
+            }
+            Command::ClaimCopy(digest) => return self.claim_copy(scope, *digest),
+            Command::StoreCopy { digest, message } => {
+                return self.store_copy(scope, *digest, message);
+            }
+            Command::ForgetCopies(digests) => self.forget_copies(digests),
+            Command::SetUnconfirmed {
+                client,
+                connection,
+                values,
+            } => return self.set_unconfirmed(client, *connection, values),
+
+            Command::Take(take) => return self.take(scope, take),
+            Command::TrimOutbox { through } => self.trim_outbox(*through),
+            Command::Announce {
+                expected,
+                texts,
+                messages,
+            } => return self.announce(scope, expected, texts, messages),
+
+            Command::Expire { limit } => self.expire(scope, *limit, true),
+            Command::ExpireUnheard { limit } => self.expire(scope, *limit, false),
+            Command::ClockSkew { skew_ms } => self.store_clock_skew(scope.origin.0, *skew_ms),
+
+            Command::Configure { version, grace_s } => {
+                self.rules.version = self.rules.version.max(*version);
+                self.rules.grace_s = *grace_s;
+                self.dirty.mark(RecordKey::Rules);
+            }
+            Command::SetLimits(limits) => self.queues.set_limits(*limits, &mut self.dirty),
+            Command::SetMemberWait { seconds } => self.waits.set_seconds(*seconds, &mut self.dirty),
+            Command::SetShortage(shortage) => {
+                self.excesses.set_shortage(*shortage, &mut self.dirty)
+            }
+            Command::SetExcessMax(max) => self.excesses.set_max(*max, &mut self.dirty),
+
+            Command::Consumer(command) => {
+                let detail = command.drop_detail.as_deref();
+                return self.apply_consumer(scope, &command.name, &command.action, detail);
+            }
+            Command::SaveCheckpoint { name, checkpoint } => {
+                let (due, dirty) = (&mut self.due, &mut self.dirty);
+                return done_if(self.sessions.save_checkpoint(
+                    name,
+                    checkpoint.clone(),
+                    due,
+                    dirty,
+                ));
+            }
+            Command::Channel(command) => {
+                return Outcome::Channel(self.apply_channel(scope, command));
+            }
+            Command::Access(command) => {
+                return done_if(self.access.apply(command, scope.now_ms, &mut self.dirty));
+            }
+            Command::Restore(restore) => self.restore(scope, restore),
+
+            Command::Part(part) => self.take_part(scope, part),
+            Command::Whole { command, cut } => return self.apply_whole(scope, command, cut),
+            Command::Encoded(malformed) => return malformed.outcome(),
+            Command::With { options, command } => {
+                return self.apply_with(scope, options, command);
+            }
+            Command::Unheard(command) => return self.apply_bypassing_outbox(scope, command),
         }
         Outcome::Done
     }
@@ -413,5 +399,13 @@ impl State {
         let outcome = self.apply_command(scope, command);
         scope.bypass_outbox = false;
         outcome
+    }
+}
+
+fn done_if(has_effect: bool) -> Outcome {
+    if has_effect {
+        Outcome::Done
+    } else {
+        Outcome::Stale
     }
 }

@@ -7,7 +7,6 @@ use bytestring::ByteString;
 
 use super::identity::SessionChange;
 use super::scope::Scope;
-use crate::replica::command::Operation;
 use crate::replica::command::restore::{Restore, Step};
 use crate::replica::due::DueKey;
 use crate::replica::event::Event;
@@ -180,14 +179,7 @@ impl State {
             discard_oldest: false,
         };
         let action = &ConsumerAction::Declare(declaration);
-        self.apply_operation(
-            scope,
-            Operation::Consumer {
-                name,
-                action,
-                drop_detail: None,
-            },
-        );
+        self.apply_consumer(scope, name, action, None);
     }
 
     fn restore_entry(

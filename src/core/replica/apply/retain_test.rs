@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use crate::mqtt::{Message, ReasonCode};
-use crate::replica::command::{Command, Extension};
+use crate::replica::command::Command;
 use crate::replica::event::Outcome;
+use crate::replica::format::body_of;
 use crate::replica::records::{RecordKey, encode};
 use crate::replica::retained::Claim;
 use crate::replica::testing::{Bench, connect, message, on};
@@ -15,11 +16,10 @@ fn claim(bench: &mut Bench, node: u64, version: u64) {
     bench.run_from(
         node,
         1,
-        Extension::ClaimRetained {
+        Command::ClaimRetained {
             client: "publisher".into(),
             version,
-        }
-        .into(),
+        },
     );
 }
 
@@ -86,7 +86,7 @@ fn a_claim_keeps_its_bytes() {
         [1, 2, 3, 4, 5]
     );
     assert_eq!(
-        encode(&Extension::ClaimRetained {
+        body_of(&Command::ClaimRetained {
             client: "c".into(),
             version: 2
         }),

@@ -1,7 +1,7 @@
 use crate::mqtt::packet::RetainHandling;
 use crate::mqtt::{QoS, ReasonCode, SubscriptionIds};
-use crate::replica::command::{CommandOption, Extension, SubscriptionRecord};
-use crate::replica::records::encode;
+use crate::replica::command::{CommandOption, SubscriptionRecord};
+use crate::replica::format::body_of;
 use crate::replica::retained::cursor::{RetainedCursor, RetainedEntry, RetainedPage, topic_order};
 use crate::replica::testing::{
     Bench, Disk, connect, disconnect, expiring, filter, message, on, subscription,
@@ -153,8 +153,8 @@ fn a_cursor_ends_with_its_last_page_its_subscription_or_its_session() {
     }
 }
 
-fn with_cursors(command: Command) -> Extension {
-    Extension::With {
+fn with_cursors(command: Command) -> Command {
+    Command::With {
         options: vec![CommandOption::StartCursors],
         command: Box::new(command),
     }
@@ -168,11 +168,11 @@ fn a_subscribe_stores_a_cursor_for_each_subscription_that_gets_retained_messages
         record
     };
     let subscribe = |connection, subscriptions: Vec<SubscriptionRecord>| {
-        Command::from(with_cursors(Command::Subscribe {
+        with_cursors(Command::Subscribe {
             client: "c".into(),
             connection,
             subscriptions,
-        }))
+        })
     };
     let mut bench = midway();
     let stale = subscribe(on(2, 1, 1), vec![record("stale", RetainHandling::Send)]);
@@ -211,5 +211,5 @@ fn a_subscribe_stores_a_cursor_for_each_subscription_that_gets_retained_messages
 #[test]
 fn the_encoding_of_the_option_for_cursors_never_changes() {
     let with = with_cursors(Command::no_op());
-    assert_eq!(encode(&with), [1, 12, 1, 1, 14, 0, 0]);
+    assert_eq!(body_of(&with), [1, 12, 1, 1, 14, 0, 0]);
 }

@@ -70,6 +70,8 @@ impl State {
         }
         if let Command::Channel(command) = &mut command {
             command.set_body(payload);
+        } else if let Command::Encoded(encoded) = command {
+            command = encoded.with_upload(payload);
         }
         if let Command::Enqueue { message, targets } = &mut command {
             // Subscriptions may have changed during the upload.

@@ -22,6 +22,7 @@ impl ChannelUpdate<'_> {
         let queue = |name: &ByteString| ChannelKey::new(Pattern::Queues, name.clone());
         match command {
             ChannelCommand::Sync => Ok(ChannelOutcome::Done),
+            ChannelCommand::Durable(command) => self.apply_durable(submitter, command),
             ChannelCommand::Create { key, channels_max } => {
                 self.edit_or_create(key.clone(), *channels_max, |edit| {
                     edit.head.is_declared = true;

@@ -12,12 +12,13 @@ use bytestring::ByteString;
 use serde::{Deserialize, Serialize};
 
 use super::backup::{BackupChannel, BackupMessage};
+use super::durable::DurableCommand;
 use super::key::{ChannelKey, Pattern};
 use super::message::{Content, Delivery, Traffic};
 use super::transfer::AcceptCommand;
 use crate::replica::ids::ConnectionRef;
 use crate::replica::payloads::INLINE_BYTES_MAX;
-use crate::replica::records::ChannelId;
+use crate::replica::records::{ChannelId, encoded_len};
 
 /// Identifies a lease or a member of a group. The submitter chooses it, so it can undo a command
 /// whose outcome it never learned. It ends with the submitter's incarnation.
@@ -38,8 +39,8 @@ pub enum ChannelCommand {
         traffic: Vec<(ByteString, Traffic)>,
         channels_max: u32,
     },
-    /// Appends an event to a store and sets its retention. Outcome: `Stored`. The empty name is
-    /// reserved (see `command/carrier.rs`).
+    /// Appends an event to a store and sets its retention. Outcome: `Stored`. The name must not be
+    /// empty.
     Append {
         name: ByteString,
         content: Arc<Content>,
@@ -107,6 +108,10 @@ pub enum ChannelCommand {
         key: ChannelKey,
         message: Box<BackupMessage>,
     },
+    /// Keeps the progress of a channel's clients. `format` stores it, and it has no number here. So
+    /// it must stay the last variant.
+    #[serde(skip)]
+    Durable(Box<DurableCommand>),
 }
 
 /// The limits of a store. The oldest events are removed first. 0 means unlimited.
@@ -215,6 +220,12 @@ pub enum ChannelRefusal {
 /// Allowance for the numbers of a command, and for each item of a list.
 const FIXED_BYTES: usize = 96;
 
+impl From<DurableCommand> for ChannelCommand {
+    fn from(command: DurableCommand) -> Self {
+        Self::Durable(Box::new(command))
+    }
+}
+
 impl ChannelCommand {
     /// The approximate size. It includes every string whose length a client chooses.
     pub fn size_bytes(&self) -> usize {
@@ -260,7 +271,55 @@ impl ChannelCommand {
             }) => name.len() + from.len() + content.size_bytes() + delivery.dead_letter.len(),
             Self::Restore(channel) => FIXED_BYTES + channel.key.name.len(),
             Self::Import { key, message } => key.name.len() + message.size_bytes(),
+            Self::Durable(command) => encoded_len(command),
         }
+    }
+
+    /// Whether a consumer submits this command. These keep their order among themselves, and never
+    /// wait behind senders' commands.
+    pub fn is_of_consumer(&self) -> bool {
+        if let Self::Durable(command) = self {
+            // `Advance` must not overtake the `Subscribe` before it, as a consumer's command could.
+            return matches!(
+                **command,
+                DurableCommand::Join { .. }
+                    | DurableCommand::Claim { .. }
+                    | DurableCommand::Leave { .. }
+            );
+        }
+        matches!(
+            self,
+            Self::Join { .. }
+                | Self::Claim { .. }
+                | Self::Leave { .. }
+                | Self::Receive(_)
+                | Self::Settle { .. }
+                | Self::Extend { .. }
+        )
+    }
+
+    /// See `Command::adds_to_channel`.
+    pub(crate) fn adds_to(&self) -> Option<&ByteString> {
+        if let Self::Durable(command) = self
+            && let DurableCommand::Stage {
+                message: Some(message),
+                ..
+            }
+            | DurableCommand::Forward { message, .. } = &**command
+        {
+            return Some(&message.key.name);
+        }
+        if let Self::Append { name, .. }
+        | Self::Send { name, .. }
+        | Self::Accept(AcceptCommand { name, .. })
+        | Self::Import {
+            key: ChannelKey { name, .. },
+            ..
+        } = self
+        {
+            return Some(name);
+        }
+        None
     }
 
     /// Removes a body that is too large for one log entry (see `large_payload`).

@@ -76,7 +76,7 @@ pub enum DurableCommand {
 }
 
 impl ChannelUpdate<'_> {
-    pub(crate) fn apply_durable(
+    pub(super) fn apply_durable(
         &mut self,
         submitter: (NodeId, Incarnation),
         command: &DurableCommand,

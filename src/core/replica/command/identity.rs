@@ -6,7 +6,7 @@
 use bytestring::ByteString;
 use serde::{Deserialize, Serialize};
 
-use super::{Command, CommandOption, Extension};
+use super::{Command, CommandOption};
 use crate::mqtt::GroupId;
 use crate::replica::channel::ChannelKey;
 use crate::replica::records::QueueOwner;
@@ -44,10 +44,9 @@ pub struct Identity {
 impl Identity {
     /// Makes the command's outcome `Stale` if the name has a later holder by then.
     pub fn guard(&self, command: impl Into<Command>) -> Command {
-        Extension::With {
+        Command::With {
             options: vec![CommandOption::OnlyFor(self.clone())],
             command: Box::new(command.into()),
         }
-        .into()
     }
 }

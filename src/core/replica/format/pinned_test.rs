@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::mqtt::QoS;
 use crate::replica::access::AccessCommand;
-use crate::replica::command::{Command, Extension};
+use crate::replica::command::Command;
 use crate::replica::outbox::OutboxEvent;
 use crate::replica::records::{decode, encode};
 use crate::replica::sessions::{ConsumerAction, ConsumerCommand};
@@ -28,12 +28,12 @@ fn text(text: &str) -> Vec<u8> {
 
 #[test]
 fn a_command_in_an_envelope_keeps_its_bytes() {
-    let check = |command: Extension, body: &[u8]| {
+    let check = |command: Command, body: &[u8]| {
         let head = b"\x01\x1e\x04\0\0\0\x01x\0";
         check(command, &[head, &[body.len() as u8], body, b"\0\0\0\0"]);
     };
     check(
-        Extension::Withhold {
+        Command::Withhold {
             client: "c".into(),
             connection: on(1, 2, 3),
             seqs: vec![7],
@@ -41,21 +41,21 @@ fn a_command_in_an_envelope_keeps_its_bytes() {
         b"\x01\x07\x01c\x01\x02\x03\x01\x07",
     );
     check(
-        Extension::WithholdShared {
+        Command::WithholdShared {
             group: group("g", "t"),
             seqs: vec![7],
         },
         b"\x01\x08\x01g\x01t\x01\x07",
     );
     check(
-        Extension::CancelWill {
+        Command::CancelWill {
             client: "c".into(),
             connected_at_ms: 7,
         },
         b"\x01\x09\x01c\x07",
     );
     check(
-        Extension::RemoveAbandoned {
+        Command::RemoveAbandoned {
             client: "c".into(),
             connected_at_ms: 7,
         },
@@ -118,8 +118,8 @@ fn the_drop_detail_of_a_consumer_keeps_its_bytes() {
             epoch: 7,
             steps: Vec::new(),
         },
-    }
-    .with_drop_detail("full");
+        drop_detail: Some("full".into()),
+    };
     check(
         Command::Consumer(Box::new(command)),
         &[b"\x01\x1d\x09sink\0full\x02\x07\0"],
@@ -143,7 +143,7 @@ fn the_facts_of_a_connect_keep_their_bytes() {
         facts.protocol,
         &facts.username,
     ));
-    command.restrict_to_owner();
+    command.is_for_owner = true;
     check(
         Command::Connect(Arc::new(command)),
         &[

@@ -110,9 +110,9 @@ impl Bounds {
 /// All such queues of a shard.
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct Excesses {
-    /// See `Extension::SetShortage`.
+    /// See `Command::SetShortage`.
     pub shortage: Option<Shortage>,
-    /// See `Extension::SetExcessMax`.
+    /// See `Command::SetExcessMax`.
     pub max: Option<Held>,
     by_owner: BTreeMap<QueueOwner, Excess>,
     /// The queues that are beyond their limits, by whether they have used up their grace period, and

@@ -41,7 +41,7 @@ pub(crate) struct Groups {
     /// or leader may still acknowledge one of those, and must not remove a new message with it.
     pub first_seq: Option<u64>,
     /// The numbers in the identities of the queues: the log index of their creation. In cluster
-    /// version 8, a queue got one only from its first `Extension::DiscardDamaged`.
+    /// version 8, a queue got one only from its first `Command::DiscardDamaged`.
     pub epochs: BTreeMap<GroupId, u64>,
     pub returned: ReturnedEntries,
     /// An index of the queues whose limit is `WAITING_LIMIT`.

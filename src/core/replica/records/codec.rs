@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bincode::BorrowDecode;
 use bincode::de::read::{Reader, SliceReader};
 use bincode::de::{Decoder, DecoderImpl};
-use bincode::enc::write::Writer;
+use bincode::enc::write::{SizeWriter, Writer};
 use bincode::error::{DecodeError, EncodeError};
 use bincode::serde::BorrowCompat;
 use bytes::Bytes;
@@ -197,6 +197,14 @@ impl Default for RecordEncoder {
 
 pub(crate) fn encode<T: Serialize>(value: &T) -> Vec<u8> {
     RecordEncoder::default().encode(value)
+}
+
+/// The length of `encode`'s result.
+pub(crate) fn encoded_len<T: Serialize>(value: &T) -> usize {
+    let mut size = SizeWriter::default();
+    let counted = bincode::serde::encode_into_writer(value, &mut size, bincode::config::standard());
+    debug_assert!(counted.is_ok(), "see `encode_after`");
+    1 + size.bytes_written
 }
 
 /// Separates the prefix from a value. A value in an older format has the default prefix.

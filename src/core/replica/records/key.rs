@@ -61,11 +61,11 @@ pub(crate) enum RecordKey {
     Limits,
     /// This and the next two exist since cluster version 9.
     Rules,
-    /// See `Extension::SetExcessMax`.
+    /// See `Command::SetExcessMax`.
     ExcessMax,
     /// A queue that may exceed its limit in messages.
     Excess(QueueOwner),
-    /// See `Extension::SetShortage`; since cluster version 10.
+    /// See `Command::SetShortage`; since cluster version 10.
     Shortage,
     Session(ByteString),
     QueueHead(ByteString),
@@ -114,7 +114,7 @@ pub(crate) enum RecordKey {
     Outbox(Position),
     /// A Will that waits for its check. This and the next exist since cluster version 9.
     DueWill(Position),
-    /// See `Extension::CheckAllWills`.
+    /// See `Command::CheckAllWills`.
     ChecksAllWills,
     Channel(ChannelRecord),
     Access(AccessRecord),

@@ -17,7 +17,8 @@ pub use stored::{ReadError, StoredRecords};
 
 pub(super) use codec::{
     PART_HEAD_BYTES, RecordEncoder, Reference, damaged, decode, decode_inline, decode_part,
-    decode_versioned, decode_with_reference, encode, encode_part, encode_referring, split_prefix,
+    decode_versioned, decode_with_reference, encode, encode_part, encode_referring, encoded_len,
+    split_prefix,
 };
 pub(super) use dirty::DirtyRecords;
 pub(super) use key::{

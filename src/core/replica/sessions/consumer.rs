@@ -57,6 +57,9 @@ pub fn reported(receiver: Receiver) -> Receiver {
 pub struct ConsumerCommand {
     pub name: ByteString,
     pub action: ConsumerAction,
+    /// A text for the reports of the messages that an `Acknowledge` drops. `format` stores it.
+    #[serde(skip)]
+    pub drop_detail: Option<ByteString>,
 }
 
 /// A change to one consumer. The outcome is `Done`, or `Stale` if `epoch` is not the consumer's.
@@ -88,9 +91,18 @@ pub struct Declaration {
 }
 
 impl ConsumerCommand {
+    pub fn new(name: impl Into<ByteString>, action: ConsumerAction) -> Self {
+        Self {
+            name: name.into(),
+            action,
+            drop_detail: None,
+        }
+    }
+
     /// Approximate encoded size.
     pub fn size_bytes(&self) -> usize {
         self.name.len()
+            + self.drop_detail.as_ref().map_or(0, |it| it.len())
             + match &self.action {
                 ConsumerAction::Declare(declaration) => declaration
                     .filters

@@ -1,8 +1,8 @@
 //! Consumers whose queues keep expired messages.
 //!
-//! `Declaration` is released with all its fields, so the setting is a checkpoint under the
-//! consumer's client id, in the consumer's shard. Such a queue reserves all its entries against
-//! expiry. Discarding depends on `QueueHead::sent_seq`, and is not affected.
+//! The setting is a checkpoint under the consumer's client id, in the consumer's shard. Such a queue
+//! reserves all its entries against expiry.
+//! Discarding depends on `QueueHead::sent_seq`, and is not affected.
 
 use super::checkpoint::Checkpoint;
 use crate::replica::queues::{ALL_ENTRIES, QueueHead};

@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::State;
 use crate::mqtt::Message;
-use crate::replica::command::{Command, Extension};
+use crate::replica::command::Command;
 use crate::replica::message::{place, with_payload};
 use crate::replica::payloads::{INLINE_BYTES_MAX, PAYLOAD_MISSING};
 use crate::replica::records::{PayloadDigest, RecordError, damaged, decode};
@@ -35,7 +35,7 @@ impl State {
     /// The command that deletes up to `max` copies which have been unused for long.
     pub fn forget_unused_copies(&self, now_ms: u64, max: usize) -> Option<Command> {
         let digests: Vec<_> = self.retained.copies.expired(now_ms).take(max).collect();
-        (!digests.is_empty()).then(|| Extension::ForgetCopies(digests).into())
+        (!digests.is_empty()).then(|| Command::ForgetCopies(digests))
     }
 
     /// Call it when all records have their references: before `PayloadStore::collect`, and at the

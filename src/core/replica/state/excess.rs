@@ -7,7 +7,7 @@ use bytestring::ByteString;
 
 use super::State;
 use crate::fault_injection::{QueueFault, is_queue_fault};
-use crate::replica::command::{Command, Extension};
+use crate::replica::command::Command;
 use crate::replica::queues::{
     Arrival, Bounds, Excess, GraceClock, GracePeriod, Held, Queue, QueueHead, Slot,
 };
@@ -380,7 +380,7 @@ impl State {
                 has_room.then_some(owner)
             })
             .filter_map(|owner| {
-                let drop = Extension::DropExcess {
+                let drop = Command::DropExcess {
                     owner: owner.clone(),
                 };
                 let identity = self.identity(owner.clone().into())?;
@@ -392,6 +392,6 @@ impl State {
     /// The command that tells the shard what the cluster lacks for new excess. `None` if it knows.
     pub fn shortage_command(&self, shortage: Option<Shortage>) -> Option<Command> {
         (self.rules.has(since::GRACE_PERIODS) && self.excesses.shortage != shortage)
-            .then(|| Extension::SetShortage(shortage).into())
+            .then(|| Command::SetShortage(shortage))
     }
 }

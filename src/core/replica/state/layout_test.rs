@@ -295,6 +295,7 @@ fn command(bench: &Bench, client: &str, (kind, a, b): (u8, u8, u8)) -> Command {
         Command::Consumer(Box::new(ConsumerCommand {
             name: client.into(),
             action,
+            drop_detail: None,
         }))
     };
     match kind {

@@ -1,4 +1,4 @@
-//! Finds the connections of a dead incarnation, one step of `Extension::EndLost` at a time.
+//! Finds the connections of a dead incarnation, one step of `Command::EndLost` at a time.
 
 use bytestring::ByteString;
 

@@ -47,6 +47,7 @@ use serde::{Deserialize, Serialize};
 use crate::mqtt::{GroupId, Message};
 use crate::replica::access::{AccessChanges, AccessTable};
 use crate::replica::channel::{ChannelTable, ChannelUpdate};
+use crate::replica::command::Command;
 use crate::replica::due::DueTimes;
 use crate::replica::format::EventReader;
 use crate::replica::ids::{Incarnation, NodeId, ShardId, limit_factor};
@@ -60,8 +61,8 @@ use crate::replica::retained::RetainedStore;
 use crate::replica::retained::cursor::{RetainedCursor, RetainedRange};
 use crate::replica::rules::Rules;
 use crate::replica::sessions::{
-    Checkpoint, ConsumerCommand, ConsumerState, Declaration, SessionFormat, Sessions,
-    StoredSession, client_id, keep_expired_change, live_client_id, name_of,
+    Checkpoint, ConsumerState, Declaration, SessionFormat, Sessions, StoredSession, client_id,
+    keep_expired_change, live_client_id, name_of,
 };
 use crate::replica::since;
 use crate::replica::time::shifted_event;
@@ -326,9 +327,8 @@ impl State {
     }
 
     /// The command that changes whether a consumer keeps expired messages, or `None` if the setting
-    /// is `keep` already. It needs the cluster version of checkpoints, and may precede the
-    /// declaration.
-    pub fn keep_expired_command(&self, name: &str, keep: bool) -> Option<ConsumerCommand> {
+    /// is `keep` already. It may precede the declaration.
+    pub fn keep_expired_command(&self, name: &str, keep: bool) -> Option<Command> {
         let client = client_id(name);
         keep_expired_change(&self.checkpoint(&client), keep)
             .map(|change| change.into_command(&client))
@@ -356,12 +356,12 @@ impl State {
         self.waits.until_ms.keys().map(|(group, _)| group)
     }
 
-    /// The value of the last `Extension::SetMemberWait`.
+    /// The value of the last `Command::SetMemberWait`.
     pub fn member_wait_s(&self) -> Option<u32> {
         self.waits.seconds
     }
 
-    /// The cluster version and the grace period of the last `Extension::Configure`, or 0.
+    /// The cluster version and the grace period of the last `Command::Configure`, or 0.
     pub fn configured(&self) -> (u16, u32) {
         (self.rules.version, self.rules.grace_s)
     }

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::{State, all_queues};
 use crate::mqtt::Message;
 use crate::replica::channel;
-use crate::replica::command::{Command, Extension};
+use crate::replica::command::Command;
 use crate::replica::format::EventMessages;
 use crate::replica::message::{unreadable_message, with_payload};
 use crate::replica::outbox::{OutboxEvent, message_of_event};
@@ -289,10 +289,14 @@ impl State {
             let identity = self
                 .identity(owner.clone().into())
                 .filter(|_| is_identified);
-            let discard = Extension::DiscardDamaged { owner, epoch, seqs };
+            let discard = Command::DiscardDamaged {
+                owner: Box::new(owner),
+                epoch,
+                seqs,
+            };
             let command = match identity {
                 Some(identity) => identity.guard(discard),
-                None => discard.into(),
+                None => discard,
             };
             (command, messages)
         };
@@ -302,12 +306,12 @@ impl State {
         };
         let copies: BTreeSet<_> = keys.iter().filter_map(copy_of_key).collect();
         // The copies go first, so that the next subscriber uploads the payload again.
-        let forget = |digest| (Extension::ForgetCopies(vec![digest]).into(), 0);
+        let forget = |digest| (Command::ForgetCopies(vec![digest]), 0);
         let discards = self.dependants(keys).into_iter().map(discard);
         copies.into_iter().map(forget).chain(discards).collect()
     }
 
-    /// See `Extension::DiscardDamaged`.
+    /// See `Command::DiscardDamaged`.
     pub(crate) fn epoch_of(&self, owner: &QueueOwner) -> Option<u64> {
         match owner {
             QueueOwner::Session(client) => self

@@ -15,7 +15,7 @@ use crate::replica::records::{Position, ReadError, RecordKey, StoredRecords, dec
 use crate::replica::testing::{
     Bench, Disk, connect, disconnect, expiring, facts, group, message, on, to_session,
 };
-use crate::replica::{Command, ConnectCommand, Event, Extension, QueueOwner, ShardId, Target};
+use crate::replica::{Command, ConnectCommand, Event, QueueOwner, ShardId, Target};
 use crate::signal::ConnectionFacts;
 use crate::signal::namespace::Annotation;
 
@@ -86,12 +86,11 @@ fn to_group() -> Target {
 }
 
 fn end_group() -> Command {
-    Extension::EndGroup {
+    Command::EndGroup {
         group: group("workers", "#"),
         next_seq: 2,
-        annotation: Annotation::new(Vec::new(), None),
+        annotation: Box::new(Annotation::new(Vec::new(), None)),
     }
-    .into()
 }
 
 fn consumable(state: &State) -> Vec<Arc<OutboxEvent>> {
@@ -241,14 +240,11 @@ fn the_epoch_of_a_shared_subscription_is_stored_until_its_queue_is_removed() {
     let disk = Disk::default();
     let owner = QueueOwner::Group(group("workers", "#"));
     bench.run(enqueue_for_group("jobs"));
-    bench.run(
-        Extension::DiscardDamaged {
-            owner: owner.clone(),
-            epoch: None,
-            seqs: vec![1],
-        }
-        .into(),
-    );
+    bench.run(Command::DiscardDamaged {
+        owner: Box::new(owner.clone()),
+        epoch: None,
+        seqs: vec![1],
+    });
     disk.write(&mut bench.state);
     assert_eq!(disk.records().get(KEY), Some(&vec![1, 2]));
     assert_eq!(disk.load(0).epoch_of(&owner), Some(2));

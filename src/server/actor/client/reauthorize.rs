@@ -16,7 +16,7 @@ use crate::auth::Principal;
 use crate::auth::principal::Refreshed;
 use crate::cluster::SubmitError;
 use crate::mqtt::{ReasonCode, SubscriptionFilter};
-use crate::replica::{Command, ConnectionRef, Extension, State};
+use crate::replica::{Command, ConnectionRef, State};
 
 use super::Client;
 
@@ -123,13 +123,13 @@ impl Client {
             .renew_will_login(self.held_login()?.login(), &facts, &will.message)
             .inspect_err(|reason| node.report_discarded_will(&facts, &will.message, reason))
             .ok()?;
-        let record = Extension::RecordLogin {
+        let record = Command::RecordLogin {
             client: identity.client().clone(),
             connection: self.connection,
             login: serde_json::to_string(&login).ok()?.into(),
         };
         // The shard applies it before this node's `Disconnect`.
-        node.submit_nowait(identity.shard, record.into()).ok()
+        node.submit_nowait(identity.shard, record).ok()
     }
 
     fn end_login(&mut self, reason: &'static str) {

@@ -11,7 +11,7 @@ use crate::actor::order::earlier_wills::WAIT_MAX;
 use crate::actor::publish::sparkplug;
 use crate::cluster::PublishSequence;
 use crate::mqtt::Message;
-use crate::replica::{ConnectionRef, Extension, ShardId};
+use crate::replica::{Command, ConnectionRef, ShardId};
 
 /// A connection that publishes.
 pub(crate) struct Claimant<'a> {
@@ -61,11 +61,11 @@ impl Claimant<'_> {
         if !claimed.map_or_else(|| cluster.has_peers(), |claimed| claimed < version) {
             return None;
         }
-        let claim = Extension::ClaimRetained {
+        let claim = Command::ClaimRetained {
             client: client.clone(),
             version,
         };
-        let submitted = cluster.submit_in_sequence(shard, claim.into(), Some(self.sequence));
+        let submitted = cluster.submit_in_sequence(shard, claim, Some(self.sequence));
         Some(async move { matches!(timeout(WAIT_MAX, submitted).await, Ok(Ok(_))) })
     }
 }

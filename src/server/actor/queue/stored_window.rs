@@ -4,7 +4,7 @@ use actix::fut::ActorFutureExt;
 use actix::{AsyncContext, Context, WrapFuture};
 
 use super::{Queue, QueueItem};
-use crate::replica::{Extension, Outcome};
+use crate::replica::{Command, Outcome};
 
 impl Queue {
     pub(super) fn widen_stored_window(&mut self, ctx: &mut Context<Self>) {
@@ -40,12 +40,12 @@ impl Queue {
             return;
         };
         let own = grant.window;
-        let command = Extension::SetWindow {
+        let command = Command::SetWindow {
             client: grant.client().clone(),
             connection: grant.connection,
             window,
         };
-        let submitted = self.local.node().submit(grant.shard, command.into());
+        let submitted = self.local.node().submit(grant.shard, command);
         ctx.spawn(submitted.into_actor(self).map(move |outcome, queue, _| {
             let applied = matches!(outcome, Ok(Outcome::Done)).then_some(window);
             queue.ahead.finish(own, applied);

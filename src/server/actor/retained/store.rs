@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use bytestring::ByteString;
 use futures_util::future::join_all;
 
 use crate::actor::context::ServerContext;
@@ -20,12 +21,12 @@ use crate::actor::worker::fetch::RELOADED_BYTES_MIN;
 use crate::actor::worker::hub::Local;
 use crate::cluster::blocking::blocking_read;
 use crate::cluster::{Cluster, SubmitError};
-use crate::mqtt::Message;
+use crate::mqtt::{Message, SubscriptionIds};
 use crate::replica::large_payload::with_payload;
 use crate::replica::retained_cursor::{RetainedEntry, RetainedPage};
 use crate::replica::time::shifted;
 use crate::replica::{
-    Command, Extension, Outcome, PayloadDigest, ShardId, State, Target, Targets,
+    Command, ConnectionRef, Outcome, PayloadDigest, ShardId, State, Target, Targets,
     marked_without_content,
 };
 use crate::signal::shortage::Shortage;
@@ -67,6 +68,21 @@ pub(crate) async fn store(
 /// Such a payload is stored apart from its queue entries in any case.
 fn is_large(message: &Message) -> bool {
     message.payload.len() >= RELOADED_BYTES_MIN
+}
+
+/// An upload costs as much as a page with this message.
+fn page_to_charge(message: &Arc<Message>) -> RetainedPage {
+    let entry = RetainedEntry {
+        message: Arc::clone(message),
+        qos: message.qos,
+        subscription_ids: SubscriptionIds::new(),
+    };
+    RetainedPage {
+        client: ByteString::new(),
+        connection: ConnectionRef::OPERATOR,
+        entries: vec![entry],
+        cursors: Vec::new(),
+    }
 }
 
 struct Store<'a> {
@@ -121,8 +137,8 @@ impl Store<'_> {
             }
             let _charge = self.node.charge_page(&named).await;
             let page = Box::new(named);
-            let command = Extension::QueueCopies { page, digests };
-            let outcome = self.submit(command.into()).await?;
+            let command = Command::QueueCopies { page, digests };
+            let outcome = self.submit(command).await?;
             // `Stale` means that a copy was deleted meanwhile, or that a message was replaced.
             if outcome != Outcome::Stale {
                 return Some(outcome);
@@ -131,7 +147,7 @@ impl Store<'_> {
         }
     }
 
-    /// An entry's message and digest for `Extension::QueueCopies`, once the shard has its payload.
+    /// An entry's message and digest for `Command::QueueCopies`, once the shard has its payload.
     async fn name(
         &self,
         entry: &RetainedEntry,
@@ -142,7 +158,7 @@ impl Store<'_> {
         if may_be_retained && let Some(header) = self.cluster.read(self.shard, own_header)? {
             return Some(Ok((header, None)));
         }
-        // `Cluster::submit` converts no time inside an `Extension`.
+        // `Cluster::submit` converts no time inside `QueueCopies`.
         let replica = self.cluster.local_shards().get(usize::from(self.shard.0))?;
         let skew_ms = replica.clock.skew_ms();
         if !is_large(message) {
@@ -237,7 +253,7 @@ impl Store<'_> {
         large: &Large,
         too_large_ms: &mut Option<u64>,
     ) -> Option<Result<(), Shortage>> {
-        let page = RetainedPage::for_copy(&large.message, large.digest);
+        let page = page_to_charge(&large.message);
         loop {
             let charge = tokio::select! {
                 biased;
@@ -247,9 +263,11 @@ impl Store<'_> {
                 }
             };
             *too_large_ms = None;
-            let claim = Extension::ClaimCopy(large.digest).into();
+            let claim = Command::ClaimCopy(large.digest);
             if self.submit(claim).await? == Outcome::Done {
-                let stored = self.submit(Command::QueueRetained(Box::new(page))).await?;
+                let stored = self
+                    .submit(Command::store_copy(&large.message, large.digest))
+                    .await?;
                 return (stored == Outcome::Done).then_some(Ok(()));
             }
             drop(charge);

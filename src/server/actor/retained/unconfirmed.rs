@@ -11,7 +11,7 @@ use crate::actor::retained::state::sent_values::Value;
 use crate::actor::worker::hub::Local;
 use crate::mqtt::{Message, ReasonCode};
 use crate::replica::retained::UnconfirmedValue;
-use crate::replica::{ConnectionRef, Extension, Outcome, State};
+use crate::replica::{Command, ConnectionRef, Outcome, State};
 use crate::telemetry::RateLimited;
 
 static NOT_STORED: RateLimited = RateLimited::new(Duration::from_secs(10));
@@ -89,12 +89,12 @@ impl Local {
             return;
         }
         let client = identity.client().clone();
-        let command = Extension::SetUnconfirmed {
+        let command = Command::SetUnconfirmed {
             client: client.clone(),
             connection,
             values,
         };
-        let submitted = node.submit(identity.shard, command.into());
+        let submitted = node.submit(identity.shard, command);
         actix_rt::spawn(async move {
             // A connection that was taken over has stored its topics before.
             let is_stored = matches!(
@@ -120,13 +120,13 @@ impl Local {
         let all = &mut self.corrections.borrow_mut().by_connection;
         let sent = all.entry(grant.connection.connection).or_default();
         values.iter().for_each(|value| sent.resume(value));
-        let clear = Extension::SetUnconfirmed {
+        let clear = Command::SetUnconfirmed {
             client: grant.client().clone(),
             connection: grant.connection,
             values: Vec::new(),
         };
         // If this fails, the next connection repeats the corrections.
-        let _overloaded = node.submit_nowait(grant.shard, clear.into());
+        let _overloaded = node.submit_nowait(grant.shard, clear);
     }
 }
 

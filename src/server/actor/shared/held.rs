@@ -8,7 +8,7 @@ use actix::{AsyncContext, Context};
 
 use crate::queue::dispatch::MemberKey;
 use crate::replica::session::Held;
-use crate::replica::{Extension, QueueRead, State};
+use crate::replica::{Command, QueueRead, State};
 
 use super::read_ahead::{AHEAD_BYTES_MAX, AHEAD_MAX};
 use super::{BUSY_RETRY, SharedSubscription};
@@ -89,11 +89,10 @@ impl SharedSubscription {
             // If this fails, the next check repeats it.
             let _ = self.cluster.submit_nowait(
                 self.shard,
-                Extension::ExemptHeld {
+                Command::ExemptHeld {
                     group: self.group.clone(),
                     held,
-                }
-                .into(),
+                },
             );
         }
     }

@@ -10,7 +10,7 @@ use futures_util::future::join_all;
 use crate::actor::context::ServerContext;
 use crate::actor::mailbox::clock;
 use crate::mqtt::GroupId;
-use crate::replica::{Command, Extension, Position, ShardId, State};
+use crate::replica::{Command, Position, ShardId, State};
 use crate::telemetry::RateLimited;
 
 use super::{RETRY, SharedSubscription, in_flight};
@@ -46,7 +46,7 @@ pub(crate) fn review_backlog(node: &ServerContext, group: GroupId) -> Option<(Sh
     node.read(shard, |state| {
         state.keeps_backlogs() && may_have_entries(state)
     })?
-    .then(|| (shard, Extension::ReviewBacklog { group, finished }.into()))
+    .then(|| (shard, Command::ReviewBacklog { group, finished }))
 }
 
 impl SharedSubscription {
@@ -63,12 +63,12 @@ impl SharedSubscription {
         if self.cluster.read(self.shard, is_due) != Some(true) {
             return;
         }
-        let review = Extension::ReviewBacklog {
+        let review = Command::ReviewBacklog {
             group: self.group.clone(),
             finished: Vec::new(),
         };
         self.removing = Some(Removing::Review);
-        let submitted = self.cluster.submit(self.shard, review.into());
+        let submitted = self.cluster.submit(self.shard, review);
         ctx.spawn(submitted.into_actor(self).map(|outcome, actor, ctx| {
             actor.removing = None;
             if outcome.is_ok() {
@@ -143,12 +143,11 @@ impl SharedSubscription {
             .then(|| self.node.renderer.annotate_ended(&group, clock::wall_ms()))
             .flatten()
         {
-            Some(annotation) => Extension::EndGroup {
+            Some(annotation) => Command::EndGroup {
                 group,
                 next_seq,
-                annotation,
-            }
-            .into(),
+                annotation: Box::new(annotation),
+            },
             None => Command::RemoveGroup { group, next_seq },
         };
         self.removing = Some(Removing::Step);

@@ -7,7 +7,7 @@ use crate::actor::mailbox::messages::GroupItem;
 use crate::cluster::PeerMessage;
 use crate::mqtt::GroupId;
 use crate::replica::command::QueueStep;
-use crate::replica::{Command, ConnectionRef, Extension};
+use crate::replica::{Command, ConnectionRef};
 
 use super::in_flight;
 
@@ -73,7 +73,7 @@ pub(crate) fn withhold(
 /// The command that drops entries which no member may read.
 pub(super) fn withholding(group: &GroupId, seqs: Vec<u64>) -> Command {
     let group = group.clone();
-    Extension::WithholdShared { group, seqs }.into()
+    Command::WithholdShared { group, seqs }
 }
 
 /// Like `discard`, with the command that removes the entry.

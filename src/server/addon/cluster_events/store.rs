@@ -10,7 +10,7 @@ use super::report::Shards;
 use crate::cluster::Cluster;
 use crate::mqtt::Message;
 use crate::replica::consumer::Checkpoint;
-use crate::replica::{Command, CutOff, Extension, Incarnation, NodeId, ShardId, State};
+use crate::replica::{Command, CutOff, Incarnation, NodeId, ShardId, State};
 
 pub(super) const SHARD: ShardId = ShardId(0);
 /// Its revision rises with every change of the record.
@@ -62,7 +62,7 @@ pub(super) fn skew_ms(cluster: &Cluster) -> i64 {
     cluster.read(SHARD, State::local_skew_ms).unwrap_or(0)
 }
 
-/// Builds one `Extension::Announce`.
+/// Builds one `Command::Announce`.
 #[derive(Default)]
 pub(super) struct Write {
     pub expected: Vec<(ByteString, u64)>,
@@ -81,11 +81,11 @@ impl Write {
     pub(super) fn into_command(mut self) -> Option<Command> {
         (!self.texts.is_empty()).then(|| {
             self.texts.push((CHANGES.into(), ByteString::new()));
-            Command::from(Extension::Announce {
+            Command::Announce {
                 expected: self.expected,
                 texts: self.texts,
                 messages: self.messages,
-            })
+            }
         })
     }
 }

@@ -361,6 +361,7 @@ fn visit(
         discard_oldest: false,
         lifecycle: false,
         take_over: TakeOver::Any,
+        is_for_owner: false,
     };
     let disconnect = Command::Disconnect {
         client: client.clone(),
@@ -392,6 +393,7 @@ fn connector(bytes_max: u64) -> Addressed {
     let command = ConsumerCommand {
         name: "archive".into(),
         action: ConsumerAction::Declare(declaration),
+        drop_detail: None,
     };
     (
         key_of(&consumer::client_id("archive")),

@@ -3,9 +3,7 @@
 use std::sync::Arc;
 
 use crate::mqtt::{Message, QoS, SubscriptionFilter, SubscriptionIds};
-use crate::replica::command::{
-    Assignment, Command, DeclareCommand, Extension, TakeCommand, Target,
-};
+use crate::replica::command::{Assignment, Command, DeclareCommand, TakeCommand, Target};
 use crate::replica::event::Event;
 use crate::replica::ids::ShardId;
 use crate::replica::outbox::OutboxEvent;
@@ -121,12 +119,10 @@ fn only_the_current_connection_returns_assigned_messages() {
     for topic in ["t/1", "t/2", "t/3"] {
         hand(&mut bench, "c", topic);
     }
-    let give_back = |connection| {
-        Command::from(Extension::ReturnAssigned {
-            client: "c".into(),
-            connection,
-            seqs: vec![2, 9],
-        })
+    let give_back = |connection| Command::ReturnAssigned {
+        client: "c".into(),
+        connection,
+        seqs: vec![2, 9],
     };
     both(bench, |bench| {
         assert_eq!(outbox_of(&bench.run(give_back(on(1, 1, 2))).1), [""; 0]);

@@ -1,9 +1,8 @@
 //! Tests of the queues that exceed their limit of ten messages. `grace_test` has those that need
 //! cluster version 10.
 
-use crate::replica::command::{
-    Command, ConnectCommand, Extension, RoutingOptions, Target, Targets,
-};
+use crate::replica::command::{Command, ConnectCommand, RoutingOptions, Target, Targets};
+use crate::replica::format::body_of;
 use crate::replica::ids::ConnectionRef;
 use crate::replica::queues::{Excess, Held, QueueStep};
 use crate::replica::records::{QueueOwner, RecordKey, encode};
@@ -21,7 +20,7 @@ pub(super) const ON: ConnectionRef = ConnectionRef {
 /// A shard with the connected sessions `a` and `b`.
 pub(super) fn with_rules(version: u16, grace_s: u32) -> Bench {
     let mut bench = Bench::new();
-    bench.run(Extension::Configure { version, grace_s }.into());
+    bench.run(Command::Configure { version, grace_s });
     bench.connect(connect("a", ON));
     bench.connect(connect("b", ON));
     bench
@@ -191,7 +190,7 @@ fn in_version_9_a_queue_gets_half_of_the_excess_that_the_others_leave() {
         },
     ] {
         let mut bench = with_rules(9, 30);
-        bench.run(Extension::SetExcessMax(max).into());
+        bench.run(Command::SetExcessMax(max));
         assert_eq!(send(&mut bench, &session("a"), 100, false), 10 + 40);
         assert_eq!(send(&mut bench, &session("b"), 100, true), 10 + 20);
         bench.connect(ConnectCommand {
@@ -213,7 +212,7 @@ fn in_version_9_any_excess_can_be_dropped_and_is_reported() {
         bench.run(disconnect("a", ON, false));
         send(&mut bench, &session("a"), 30, false);
         send(&mut bench, &session("b"), 90, false);
-        let drop = |owner| Command::from(Extension::DropExcess { owner });
+        let drop = |owner| Command::DropExcess { owner };
         let (_, events) = bench.run(drop(session("a")));
         assert_eq!(outbox_of(&events), ["drop t"; 20]);
         assert_eq!(
@@ -230,7 +229,7 @@ fn in_version_9_any_excess_can_be_dropped_and_is_reported() {
 fn each_change_is_written() {
     let mut bench = with_rules(9, 30);
     let disk = Disk::default();
-    bench.run(Extension::SetExcessMax(Held::MAX).into());
+    bench.run(Command::SetExcessMax(Held::MAX));
     for step in 0..40 {
         if step < 20 {
             bench.enqueue("a", &message("t"));
@@ -267,22 +266,22 @@ fn the_encodings_never_change() {
         owners().map(|owner| RecordKey::Excess(owner).encode()),
         [&b"\x1ba"[..], b"\x2b\0\0\0\x01gt"]
     );
-    for (extension, bytes) in [
+    for (command, bytes) in [
         (
-            Extension::Configure {
+            Command::Configure {
                 version: 9,
                 grace_s: 30,
             },
             &[1, 11, 9, 30][..],
         ),
-        (Extension::SetExcessMax(held), &[1, 13, 4, 5]),
+        (Command::SetExcessMax(held), &[1, 13, 4, 5]),
         (
-            Extension::DropExcess {
+            Command::DropExcess {
                 owner: session("a"),
             },
             &[1, 14, 0, 1, b'a'],
         ),
     ] {
-        assert_eq!(encode(&extension), bytes);
+        assert_eq!(body_of(&command), bytes);
     }
 }

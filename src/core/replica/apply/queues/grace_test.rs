@@ -1,8 +1,9 @@
 //! Tests of the grace period, with queues of ten messages and a period of 30 s.
 
 use super::excess_test::{ON, finish, owners, send, session, size, with_rules};
-use crate::replica::command::{Command, ConnectCommand, Extension};
+use crate::replica::command::{Command, ConnectCommand};
 use crate::replica::event::Event;
+use crate::replica::format::body_of;
 use crate::replica::outbox::OutboxEvent;
 use crate::replica::queues::{Excess, GracePeriod};
 use crate::replica::records::{QueueOwner, RecordKey, encode};
@@ -74,7 +75,7 @@ fn no_queue_takes_room_from_another() {
         entries: 8,
         bytes: 8,
     };
-    bench.run(Extension::SetExcessMax(max).into());
+    bench.run(Command::SetExcessMax(max));
     for client in ["a", "b"] {
         bench.run(disconnect(client, ON, false));
         assert_eq!(send(&mut bench, &session(client), 300, false), 300);
@@ -92,7 +93,7 @@ fn a_lack_of_room_stops_new_excess_and_removes_nothing() {
         assert_eq!(send(&mut bench, &session("b"), 20, true), 10);
         assert_eq!(make_room(&mut bench), 0);
         let owner = session("a");
-        bench.run(Extension::DropExcess { owner }.into());
+        bench.run(Command::DropExcess { owner });
         assert_eq!(bench.queued_seqs("a"), Vec::from_iter(1..=30));
         set_shortage(&mut bench, None);
         assert_eq!(send(&mut bench, &session("a"), 5, false), 35);
@@ -200,7 +201,7 @@ fn a_return_overtakes_the_removal_and_reject_keeps_everything() {
         }
         assert!(!bench.state.has_expired_excess(0));
         let owner = session("a");
-        bench.run(Extension::DropExcess { owner }.into());
+        bench.run(Command::DropExcess { owner });
         assert_eq!(bench.queued_seqs("a").len(), 90);
     }
 }
@@ -284,7 +285,7 @@ fn excess_of_cluster_version_9_keeps_the_rest_of_its_period() {
     assert_eq!(bench.state.shortage_command(Some(Shortage::Disk)), None);
     bench.pass(29_000);
     let (version, grace_s) = (since::GRACE_PERIODS, 30);
-    bench.run(Extension::Configure { version, grace_s }.into());
+    bench.run(Command::Configure { version, grace_s });
     assert_eq!(send(&mut bench, &session("a"), 30, false), 60);
     bench.pass(1_000);
     assert_eq!(send(&mut bench, &session("a"), 30, false), 60);
@@ -329,6 +330,6 @@ fn the_encodings_never_change() {
     assert_eq!(Excess::decode(b"", &bytes), Ok(excess));
     assert_eq!(RecordKey::Shortage.encode(), [7]);
     assert_eq!(encode(&Shortage::ALL), [1, 0, 1, 2, 3, 4, 5]);
-    let extension = Extension::SetShortage(Some(Shortage::Disk));
-    assert_eq!(encode(&extension), [1, 23, 1, 1]);
+    let command = Command::SetShortage(Some(Shortage::Disk));
+    assert_eq!(body_of(&command), [1, 23, 1, 1]);
 }

@@ -1,7 +1,8 @@
 //! Tests that the entries which members hold do not count towards the limits of a shared queue.
 
 use crate::replica::StoredLimits;
-use crate::replica::command::{Command, Extension, Target};
+use crate::replica::command::{Command, Target};
+use crate::replica::format::body_of;
 use crate::replica::queues::{Held, QueueStep};
 use crate::replica::records::{RecordKey, encode};
 use crate::replica::testing::{Bench, group, message};
@@ -33,13 +34,10 @@ fn exempt(bench: &mut Bench, entries: u32) {
         entries,
         bytes: u64::from(entries) * message("t").size_bytes() as u64,
     };
-    bench.run(
-        Extension::ExemptHeld {
-            group: group("g", "t"),
-            held,
-        }
-        .into(),
-    );
+    bench.run(Command::ExemptHeld {
+        group: group("g", "t"),
+        held,
+    });
 }
 
 #[test]
@@ -110,7 +108,7 @@ fn an_exemption_keeps_its_bytes() {
     );
     assert_eq!(encode(&held), [1, 2, 3]);
     assert_eq!(
-        encode(&Extension::ExemptHeld {
+        body_of(&Command::ExemptHeld {
             group: group("g", "t"),
             held
         }),

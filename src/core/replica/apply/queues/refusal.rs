@@ -17,7 +17,7 @@ use crate::signal::refused_delivery::DeliveryRefusal;
 use crate::signal::{DropCause, Dropped, Receiver, RenderedOnce};
 
 impl State {
-    /// See `Extension::DropRefused`. For its queue, the entry counts as completed, because the
+    /// See `Command::DropRefused`. For its queue, the entry counts as completed, because the
     /// subscriber has made progress.
     pub(in crate::replica::apply) fn drop_refused(
         &mut self,

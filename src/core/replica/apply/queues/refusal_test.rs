@@ -5,26 +5,26 @@ use bytes::Bytes;
 use super::*;
 use crate::mqtt::{Message, QoS, SubscriptionIds};
 use crate::replica::apply::queues::removal_test::with_worker;
+use crate::replica::format::body_of;
 use crate::replica::message::with_payload;
-use crate::replica::records::encode;
 use crate::replica::testing::{Bench, Disk, connect, group, message, on, to_session};
-use crate::replica::{Command, Event, Extension, Target};
+use crate::replica::{Command, Event, Target};
 
 fn refusal() -> DeliveryRefusal {
     DeliveryRefusal::new(0x99, Some("not an image".into()))
 }
 
-fn command(connection: ConnectionRef, group: Option<GroupId>) -> Extension {
-    Extension::DropRefused {
+fn command(connection: ConnectionRef, group: Option<GroupId>) -> Command {
+    Command::DropRefused {
         client: "c".into(),
         connection,
-        group,
+        group: group.map(Box::new),
         seq: 1,
-        refusal: refusal(),
+        refusal: Box::new(refusal()),
     }
 }
 
-fn reports(bench: &mut Bench, command: Extension) -> Vec<(Receiver, (DeliveryRefusal, Message))> {
+fn reports(bench: &mut Bench, command: Command) -> Vec<(Receiver, (DeliveryRefusal, Message))> {
     let report = |event| {
         let Event::Outbox { event, .. } = event else {
             return None;
@@ -40,7 +40,7 @@ fn reports(bench: &mut Bench, command: Extension) -> Vec<(Receiver, (DeliveryRef
             ),
         ))
     };
-    let (_, events) = bench.run(command.into());
+    let (_, events) = bench.run(command);
     events.into_iter().filter_map(report).collect()
 }
 
@@ -105,7 +105,7 @@ fn a_job_counts_for_its_group_until_it_is_refused_and_its_report_names_the_membe
 fn the_command_keeps_its_encoding() {
     let command = command(on(1, 2, 3), Some(group("g", "t")));
     assert_eq!(
-        encode(&command),
+        body_of(&command),
         b"\x01\x19\x01c\x01\x02\x03\x01\x01g\x01t\x01\x99\x01\x0cnot an image"
     );
 }

@@ -5,11 +5,12 @@ use std::sync::Arc;
 
 use crate::mqtt::{GroupId, Message, QoS, ReasonCode, SubscriptionFilter};
 use crate::replica::command::{QueueStep, SubscriptionRecord, TakeOver};
+use crate::replica::format::body_of;
 use crate::replica::records::{RecordKey, WaitCause, encode};
 use crate::replica::testing::{
     Bench, Disk, connect, disconnect, group, message, on, outbox_of, subscription, to_session,
 };
-use crate::replica::{Command, ConnectCommand, Event, Extension, QueueOwner, Target};
+use crate::replica::{Command, ConnectCommand, Event, QueueOwner, Target};
 use crate::signal::namespace::Annotation;
 use crate::signal::removal::RemovalReason;
 use crate::signal::{Initiator, Receiver};
@@ -43,20 +44,20 @@ fn removals(bench: &mut Bench) -> Vec<(Receiver, RemovalReason, u64)> {
 #[test]
 fn an_abandoned_session_is_kept_if_its_client_has_connected_since() {
     let mut bench = Bench::new();
-    let remove = |connected_at_ms| Extension::RemoveAbandoned {
+    let remove = |connected_at_ms| Command::RemoveAbandoned {
         client: "c".into(),
         connected_at_ms,
     };
-    assert_eq!(encode(&remove(2)), [1, 10, 1, b'c', 2]);
+    assert_eq!(body_of(&remove(2)), [1, 10, 1, b'c', 2]);
     let mut again = connect("c", on(1, 1, 1));
     Arc::make_mut(&mut again.facts).connected_at_ms = 2;
     bench.connect(again);
     bench.enqueue("c", &message("t"));
-    bench.run(remove(2).into());
+    bench.run(remove(2));
     bench.run(disconnect("c", on(1, 1, 1), false));
-    bench.run(remove(1).into());
+    bench.run(remove(1));
     assert!(bench.state.stored_session("c").is_some());
-    bench.run(remove(2).into());
+    bench.run(remove(2));
     assert_eq!(
         removals(&mut bench),
         [(
@@ -134,13 +135,10 @@ fn a_purge_counts_what_it_removes_and_leaves_reserved_entries() {
         from: 0,
         through: 2,
     });
-    bench.run(
-        Extension::Purge {
-            owner: QueueOwner::Group(workers()),
-            seqs: vec![1, 2, 3, 3, 4, 9],
-        }
-        .into(),
-    );
+    bench.run(Command::Purge {
+        owner: QueueOwner::Group(workers()),
+        seqs: vec![1, 2, 3, 3, 4, 9],
+    });
     assert_eq!(
         removals(&mut bench),
         [(
@@ -180,13 +178,13 @@ fn damaged_entries_are_removed_in_any_state_without_a_read() {
         QueueOwner::Session("c".into()),
         QueueOwner::Group(workers()),
     ] {
-        let discard = |epoch| Extension::DiscardDamaged {
-            owner: owner.clone(),
+        let discard = |epoch| Command::DiscardDamaged {
+            owner: Box::new(owner.clone()),
             epoch,
             seqs: vec![1, 2, 2, 8],
         };
-        bench.run(discard(None).into());
-        let (_, events) = bench.run(discard(bench.state.epoch_of(&owner)).into());
+        bench.run(discard(None));
+        let (_, events) = bench.run(discard(bench.state.epoch_of(&owner)));
         assert!(
             matches!(
                 events[..],
@@ -239,9 +237,9 @@ fn a_damaged_qos_2_message_that_may_have_been_sent_waits_for_pubcomp_and_is_coun
             bench.run(leave);
         }
         let owner = QueueOwner::Session("c".into());
-        let discard = Extension::DiscardDamaged {
+        let discard = Command::DiscardDamaged {
             epoch: bench.state.epoch_of(&owner),
-            owner,
+            owner: Box::new(owner),
             seqs: vec![1, 2, 3],
         };
         bench.run(discard.clone().into());
@@ -249,7 +247,7 @@ fn a_damaged_qos_2_message_that_may_have_been_sent_waits_for_pubcomp_and_is_coun
             removals(&mut bench),
             [(Receiver::Client("c".into()), RemovalReason::Damaged, 2)]
         );
-        bench.run(discard.into());
+        bench.run(discard);
         assert_eq!(removals(&mut bench), []);
         assert_eq!(bench.queued_seqs("c"), kept);
         assert!(kept.iter().all(|seq| bench.state.awaits_pubcomp("c", *seq)));
@@ -270,18 +268,18 @@ fn a_group_ends_in_steps_that_are_bounded_in_count_and_bytes() {
                 targets: vec![to_workers()].into(),
             }))
         });
-        let end = |next_seq| Extension::EndGroup {
+        let end = |next_seq| Command::EndGroup {
             group: workers(),
             next_seq,
-            annotation: Annotation::new(Vec::new(), None),
+            annotation: Box::new(Annotation::new(Vec::new(), None)),
         };
         assert_eq!(
-            bench.run(end(count).into()).1,
+            bench.run(end(count)).1,
             [],
             "a message has arrived since the decision"
         );
         for step in steps {
-            let (_, events) = bench.run(end(count + 1).into());
+            let (_, events) = bench.run(end(count + 1));
             assert_eq!(outbox_of(&events), vec!["publish $dropped/jobs"; step]);
             let receiver = Receiver::SharedSubscription(workers().full());
             assert_eq!(
@@ -312,7 +310,7 @@ fn a_message_that_returns_to_an_ended_group_is_counted_or_queued() {
             1
         )]
     );
-    bench.run(Extension::SetMemberWait { seconds: 0 }.into());
+    bench.run(Command::SetMemberWait { seconds: 0 });
     bench.run(returned());
     assert_eq!(
         (removals(&mut bench), bench.state.queued_count()),
@@ -338,7 +336,7 @@ fn remove_workers(next_seq: u64) -> Command {
 fn late_commands_for_a_removed_queue_leave_the_new_queue_unchanged() {
     let mut bench = Bench::new();
     let disk = Disk::default();
-    bench.run(Extension::SetMemberWait { seconds: 0 }.into());
+    bench.run(Command::SetMemberWait { seconds: 0 });
     bench.run(enqueue_for_workers());
     bench.run(remove_workers(2));
     disk.write(&mut bench.state);
@@ -350,11 +348,11 @@ fn late_commands_for_a_removed_queue_leave_the_new_queue_unchanged() {
         group: workers(),
         steps: vec![(seq, QueueStep::Completed)],
     };
-    let purge = Extension::Purge {
+    let purge = Command::Purge {
         owner: QueueOwner::Group(workers()),
         seqs: vec![1],
     };
-    for late in [acknowledge(1), purge.into(), remove_workers(2)] {
+    for late in [acknowledge(1), purge, remove_workers(2)] {
         bench.run(late.clone());
         assert_eq!(bench.state.queued_count(), 1, "{late:?}");
     }
@@ -380,7 +378,7 @@ pub(in crate::replica::apply) fn with_worker(wait_s: Option<u32>, qos: QoS) -> B
     let mut bench = Bench::new();
     wait_s
         .into_iter()
-        .for_each(|seconds| drop(bench.run(Extension::SetMemberWait { seconds }.into())));
+        .for_each(|seconds| drop(bench.run(Command::SetMemberWait { seconds })));
     bench.connect(ConnectCommand {
         session_expiry_interval_s: 0,
         ..connect("c", on(1, 1, 1))
@@ -444,7 +442,7 @@ fn in_version_8_a_group_waits_only_if_a_node_ended_the_connection() {
             true,
         ),
         (takeover(TakeOver::Lost(on(1, 1, 1))), true),
-        (Extension::AwaitMember { client: "c".into() }.into(), true),
+        (Command::AwaitMember { client: "c".into() }, true),
         (takeover(TakeOver::Any), false),
         (ended(Initiator::Unspecified, None), false),
         (ended(Initiator::Client, Some(ReasonCode::Success)), false),
@@ -507,41 +505,41 @@ fn a_wait_is_stored_and_starts_again_with_a_node() {
 #[test]
 fn the_commands_keep_their_encoding() {
     let annotation = Annotation::new(vec![("k".into(), "v".into())], Some(9));
-    let cases: [(Extension, &[u8]); 5] = [
+    let cases: [(Command, &[u8]); 5] = [
         (
-            Extension::DiscardDamaged {
-                owner: QueueOwner::Session("c".into()),
+            Command::DiscardDamaged {
+                owner: Box::new(QueueOwner::Session("c".into())),
                 epoch: Some(5),
                 seqs: vec![7],
             },
             b"\x01\0\0\x01c\x01\x05\x01\x07",
         ),
         (
-            Extension::Purge {
+            Command::Purge {
                 owner: QueueOwner::Group(group("g", "t")),
                 seqs: vec![7],
             },
             b"\x01\x01\x01\x01g\x01t\x01\x07",
         ),
         (
-            Extension::EndGroup {
+            Command::EndGroup {
                 group: group("g", "t"),
                 next_seq: 7,
-                annotation,
+                annotation: Box::new(annotation),
             },
             b"\x01\x02\x01g\x01t\x07\x01\x01k\x01v\x01\x09",
         ),
-        (Extension::SetMemberWait { seconds: 60 }, b"\x01\x03\x3c"),
+        (Command::SetMemberWait { seconds: 60 }, b"\x01\x03\x3c"),
         (
-            Extension::AwaitMember { client: "c".into() },
+            Command::AwaitMember { client: "c".into() },
             b"\x01\x04\x01c",
         ),
     ];
-    for (extension, bytes) in cases {
-        assert_eq!(encode(&extension), bytes);
+    for (command, bytes) in cases {
+        assert_eq!(body_of(&command), bytes);
     }
     assert_eq!(
-        encode(&Command::from(Extension::SetMemberWait { seconds: 60 })),
+        encode(&Command::SetMemberWait { seconds: 60 }),
         [1, 30, 4, 0, 0, 0, 1, 120, 0, 3, 1, 3, 60, 0, 0, 0, 0]
     );
     assert_eq!(

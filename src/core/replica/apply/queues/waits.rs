@@ -34,7 +34,7 @@ impl State {
     }
 
     /// Follows the removal of a subscription. If its queue is in another shard, the dispatcher
-    /// submits `Extension::ReviewBacklog` instead.
+    /// submits `Command::ReviewBacklog` instead.
     pub(in crate::replica::apply) fn member_left(
         &mut self,
         scope: &mut Scope,
@@ -45,7 +45,7 @@ impl State {
         }
     }
 
-    /// See `Extension::ReviewBacklog`.
+    /// See `Command::ReviewBacklog`.
     pub(in crate::replica::apply) fn review_backlog(
         &mut self,
         scope: &mut Scope,
@@ -66,7 +66,7 @@ impl State {
         }
     }
 
-    /// Whether `Extension::ReviewBacklog` may be submitted, and can start a wait.
+    /// Whether `Command::ReviewBacklog` may be submitted, and can start a wait.
     pub fn keeps_backlogs(&self) -> bool {
         self.rules.has(since::BACKLOG_WAITS) && self.waits.seconds > Some(0)
     }

@@ -5,9 +5,10 @@ use std::sync::Arc;
 use super::*;
 use crate::mqtt::ReasonCode;
 use crate::replica::apply::queues::removal_test::{ended, with_worker};
-use crate::replica::records::{RecordKey, encode};
+use crate::replica::format::body_of;
+use crate::replica::records::RecordKey;
 use crate::replica::testing::{Bench, Disk, connect, group, message, on};
-use crate::replica::{Command, ConnectCommand, ConnectionRef, Extension, Target};
+use crate::replica::{Command, ConnectCommand, ConnectionRef, Target};
 use crate::signal::Initiator;
 
 fn workers() -> GroupId {
@@ -18,7 +19,7 @@ fn workers() -> GroupId {
 fn with_jobs(version: u16, qos: QoS, jobs: usize) -> Bench {
     let mut bench = with_worker(Some(60), qos);
     let grace_s = 0;
-    bench.run(Extension::Configure { version, grace_s }.into());
+    bench.run(Command::Configure { version, grace_s });
     for _ in 0..jobs {
         let targets = vec![Target::Group {
             group: workers(),
@@ -45,9 +46,9 @@ fn unsubscribe(connection: ConnectionRef) -> Command {
     }
 }
 
-fn review(finished: Vec<u64>) -> Extension {
+fn review(finished: Vec<u64>) -> Command {
     let group = workers();
-    Extension::ReviewBacklog { group, finished }
+    Command::ReviewBacklog { group, finished }
 }
 
 fn changes(bench: &mut Bench) -> Vec<bool> {
@@ -117,9 +118,9 @@ fn the_wait_is_stored_and_keeps_the_queue_until_it_ends() {
 fn finished_entries_are_no_backlog() {
     let mut bench = with_jobs(12, QoS::AtLeastOnce, 2);
     let all = seqs(&bench);
-    bench.run(review(all[..1].to_vec()).into());
+    bench.run(review(all[..1].to_vec()));
     assert_eq!(changes(&mut bench), [true]);
-    bench.run(review(all).into());
+    bench.run(review(all));
     assert_eq!(changes(&mut bench), [false]);
     assert_eq!(bench.state.waiting_groups().count(), 0);
 }
@@ -129,7 +130,7 @@ fn the_end_of_a_backlog_leaves_the_wait_for_a_lost_connection() {
     let mut bench = with_jobs(12, QoS::AtLeastOnce, 1);
     bench.run(ended(Initiator::Unspecified, None));
     assert_eq!(changes(&mut bench), [true]);
-    bench.run(review(seqs(&bench)).into());
+    bench.run(review(seqs(&bench)));
     assert!(changes(&mut bench).is_empty());
     bench.pass(60_000);
     assert_eq!(changes(&mut bench), [false]);
@@ -138,10 +139,10 @@ fn the_end_of_a_backlog_leaves_the_wait_for_a_lost_connection() {
 #[test]
 fn the_encodings_never_change() {
     assert_eq!(
-        encode(&review(vec![7])),
+        body_of(&review(vec![7])),
         b"\x01\x1d\x07workers\x04jobs\x01\x07"
     );
-    assert_eq!(Command::from(review(Vec::new())).since(), 12);
+    assert_eq!(review(Vec::new()).since(), 12);
     assert_eq!(
         RecordKey::Waiting(group("g", "t"), WaitCause::Backlog).encode(),
         b"\x2c\0\0\0\x01gt"

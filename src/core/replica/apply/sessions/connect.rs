@@ -37,7 +37,7 @@ impl State {
         {
             return Outcome::Refused(ReasonCode::ServerUnavailable);
         }
-        if command.is_restricted_to_owner() && self.has_other_owner(&command.facts, scope.now_ms) {
+        if command.is_for_owner && self.has_other_owner(&command.facts, scope.now_ms) {
             return Outcome::Refused(ReasonCode::NotAuthorized);
         }
         let client = &command.facts.client_id;
@@ -86,7 +86,7 @@ impl State {
         });
         if command.lifecycle {
             let event = LifecycleEvent::Connected {
-                user_properties: command.own_user_properties(),
+                user_properties: command.user_properties.clone(),
             };
             self.raise_lifecycle(scope, event, command.facts.clone(), stamp, None);
         }

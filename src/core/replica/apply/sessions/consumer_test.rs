@@ -31,6 +31,7 @@ fn act(bench: &mut Bench, action: ConsumerAction) -> Outcome {
         .run(Command::Consumer(Box::new(ConsumerCommand {
             name: "sink".into(),
             action,
+            drop_detail: None,
         })))
         .0
 }
@@ -94,11 +95,11 @@ fn a_drop_detail_is_reported_with_the_dropped_message() {
         (1, QueueStep::Completed),
         (2, QueueStep::Dropped(DropReason::InternalError)),
     ];
-    let plain = ConsumerCommand {
+    let detailed = ConsumerCommand {
         name: "sink".into(),
         action: ConsumerAction::Acknowledge { epoch, steps },
+        drop_detail: Some("HTTP 422".into()),
     };
-    let detailed = plain.with_drop_detail("HTTP 422");
 
     let (outcome, events) = bench.run(Command::Consumer(Box::new(detailed)));
     assert_eq!((outcome, bench.queued_seqs(ID)), (Outcome::Done, vec![3]));
@@ -170,13 +171,8 @@ fn only_an_unused_consumer_is_removed_and_its_acknowledgements_do_not_reach_its_
 }
 
 fn save(revision: u64, text: &str) -> Command {
-    Command::Consumer(Box::new(
-        consumer::Checkpoint {
-            revision,
-            text: text.into(),
-        }
-        .into_command("sink"),
-    ))
+    let text = text.into();
+    consumer::Checkpoint { revision, text }.into_command("sink")
 }
 
 #[test]
@@ -205,11 +201,8 @@ fn a_checkpoint_is_replaced_only_by_its_next_revision() {
 
 #[test]
 fn checkpoints_keep_their_encoding() {
-    let Command::Consumer(command) = save(1, "ab") else {
-        panic!("not a consumer command")
-    };
     assert_eq!(
-        crate::replica::records::encode(&command)[1..],
+        crate::replica::records::encode(&save(1, "ab"))[2..],
         *b"\x10\0checkpoint/sink\x00\x01\x02ab\x00\x00\x01\x00"
     );
     let mut bench = Bench::new();
@@ -223,9 +216,7 @@ fn checkpoints_keep_their_encoding() {
 }
 
 fn keep_expired(bench: &mut Bench, keep: bool) {
-    let command = Command::Consumer(Box::new(
-        bench.state.keep_expired_command("sink", keep).unwrap(),
-    ));
+    let command = bench.state.keep_expired_command("sink", keep).unwrap();
     assert_eq!(bench.run(command).0, Outcome::Done);
     assert_eq!(bench.state.keep_expired_command("sink", keep), None);
 }

@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use crate::mqtt::{QoS, ReasonCode};
 use crate::replica::apply::queues::removal_test::{ended, with_worker};
-use crate::replica::command::{Command, ConnectCommand, Extension};
+use crate::replica::command::{Command, ConnectCommand};
 use crate::replica::event::Outcome;
-use crate::replica::records::{RecordKey, encode};
+use crate::replica::format::body_of;
+use crate::replica::records::RecordKey;
 use crate::replica::testing::{Bench, Disk, connect, message, on, will};
 use crate::signal::Initiator;
 
@@ -18,13 +19,10 @@ const NODE_DOWN: Command = Command::NodeDown {
 };
 
 fn configure(bench: &mut Bench) {
-    bench.run(
-        Extension::Configure {
-            version: 9,
-            grace_s: 300,
-        }
-        .into(),
-    );
+    bench.run(Command::Configure {
+        version: 9,
+        grace_s: 300,
+    });
 }
 
 fn stop() -> Command {
@@ -93,7 +91,7 @@ fn in_version_9_a_group_waits_unless_its_member_sent_disconnect() {
 fn with_a_grace_period_a_group_also_waits_after_disconnect() {
     for (version, grace_s, waits) in [(10, 300, 1), (10, 0, 0), (9, 300, 0)] {
         let mut bench = with_worker(Some(60), QoS::AtLeastOnce);
-        bench.run(Extension::Configure { version, grace_s }.into());
+        bench.run(Command::Configure { version, grace_s });
         bench.run(ended(Initiator::Client, Some(ReasonCode::Success)));
         let count = bench.state.waiting_groups().count();
         assert_eq!(count, waits, "version {version}, {grace_s} s");
@@ -105,7 +103,7 @@ fn the_deadlines_of_an_interrupted_session_restart_once() {
     for ending in [stop(), NODE_DOWN] {
         let (mut bench, disk) = after_outage(ending);
         let restarted_ms = bench.now_ms;
-        bench.run(Extension::RestartDeadlines.into());
+        bench.run(Command::RestartDeadlines);
         assert_eq!(bench.state.next_expiry_ms(), Some(restarted_ms + 10_000));
         disk.write(&mut bench.state);
         bench.state = disk.load_whole();
@@ -115,7 +113,7 @@ fn the_deadlines_of_an_interrupted_session_restart_once() {
         );
         bench.pass(99_999);
         assert_eq!(bench.state.stored_session("c").unwrap().will, None);
-        bench.run(Extension::RestartDeadlines.into());
+        bench.run(Command::RestartDeadlines);
         bench.pass(1);
         assert_eq!(bench.state.session_count(), 0);
     }
@@ -128,7 +126,7 @@ fn an_outage_counts_for_a_client_that_was_gone_before() {
         ended(Initiator::Client, Some(ReasonCode::Success)),
     ] {
         let (mut bench, _) = after_outage(ending);
-        bench.run(Extension::RestartDeadlines.into());
+        bench.run(Command::RestartDeadlines);
         bench.pass(0);
         assert_eq!(bench.state.session_count(), 0);
     }
@@ -164,7 +162,7 @@ fn an_interrupted_session_expires_if_there_is_no_outage() {
 
 #[test]
 fn the_command_and_the_record_keep_their_encoding() {
-    assert_eq!(encode(&Extension::RestartDeadlines), [1, 15]);
+    assert_eq!(body_of(&Command::RestartDeadlines), [1, 15]);
     let key = RecordKey::Interrupted("c".into()).encode();
     assert_eq!(key, b"\x1fc");
     assert_eq!(after_outage(stop()).1.records()[&key], [1]);

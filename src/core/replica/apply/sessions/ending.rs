@@ -61,7 +61,7 @@ impl State {
         }
     }
 
-    /// See `Extension::EndLost`.
+    /// See `Command::EndLost`.
     pub(in crate::replica::apply) fn end_lost(
         &mut self,
         scope: &mut Scope,
@@ -224,7 +224,7 @@ impl State {
         }
     }
 
-    /// Whether `Extension::RestartDeadlines` may be submitted, and would change anything.
+    /// Whether `Command::RestartDeadlines` may be submitted, and would change anything.
     pub fn has_deadlines_to_restart(&self) -> bool {
         self.rules.has(since::RESTARTED_DEADLINES)
             && !(self.sessions.interrupted.is_empty() && self.waits.until_ms.is_empty())

@@ -14,7 +14,7 @@ use crate::replica::sessions::{Checkpoint, CutOff};
 use crate::replica::state::State;
 
 impl State {
-    /// See `Extension::Announce`.
+    /// See `Command::Announce`.
     pub(in crate::replica::apply) fn announce(
         &mut self,
         scope: &mut Scope,

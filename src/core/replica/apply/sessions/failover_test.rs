@@ -1,11 +1,12 @@
-//! The end of a dead node's connections, cut-offs, and `Extension::Announce`.
+//! The end of a dead node's connections, cut-offs, and `Command::Announce`.
 
 use std::assert_matches;
 
 use crate::mqtt::{Message, ReasonCode};
 use crate::replica::LostScan;
-use crate::replica::command::{Command, ConnectCommand, Extension};
+use crate::replica::command::{Command, ConnectCommand};
 use crate::replica::event::{OutboxEvent, Outcome, Position};
+use crate::replica::format::body_of;
 use crate::replica::records::{CutOffRecord, RecordKey, encode};
 use crate::replica::testing::{Bench, Disk, connect, disconnect, message, on, outbox_of, will};
 use crate::signal::{EndedOn, Initiator, NodeFault};
@@ -18,7 +19,7 @@ const NODE_DOWN: Command = Command::NodeDown {
 fn with_clients(version: u16, clients: &[&str]) -> Bench {
     let mut bench = Bench::new();
     let grace_s = 300;
-    bench.run(Extension::Configure { version, grace_s }.into());
+    bench.run(Command::Configure { version, grace_s });
     for client in clients {
         bench.connect(ConnectCommand {
             lifecycle: true,
@@ -78,8 +79,8 @@ fn a_single_shard_tracks_as_many_lost_clients_as_three_from_cluster_version_11()
     }
 }
 
-fn end_lost(clients: Vec<bytestring::ByteString>) -> Extension {
-    Extension::EndLost {
+fn end_lost(clients: Vec<bytestring::ByteString>) -> Command {
+    Command::EndLost {
         node: 1,
         incarnation: 1,
         clients,
@@ -111,7 +112,7 @@ fn the_steps_that_end_lost_connections_have_the_events_of_one_command() {
         steps.push(clients.len());
         // A second leader may submit the same step.
         for _ in 0..2 {
-            events.extend(outbox_of(&bench.run(end_lost(clients.clone()).into()).1));
+            events.extend(outbox_of(&bench.run(end_lost(clients.clone())).1));
         }
     }
     assert_eq!(steps, [16, 64, 256, 256, 8]);
@@ -123,11 +124,11 @@ fn the_steps_that_end_lost_connections_have_the_events_of_one_command() {
 #[test]
 fn a_step_spares_a_client_that_has_returned_and_leaves_the_rest_to_a_later_pass() {
     let mut bench = with_clients(10, &["back", "first", "second"]);
-    bench.run(end_lost(Vec::new()).into());
+    bench.run(end_lost(Vec::new()));
     let refused = Outcome::Refused(ReasonCode::ServerUnavailable);
     assert_eq!(bench.connect(connect("late", on(1, 1, 2))).0, refused);
     bench.connect(connect("back", on(1, 2, 1)));
-    bench.run(end_lost(vec!["back".into(), "first".into()]).into());
+    bench.run(end_lost(vec!["back".into(), "first".into()]));
     let reloaded = bench.reloaded();
     assert_eq!(reloaded.incarnations(), [(1, 1), (1, 2)]);
     assert_eq!(LostScan::new(1, 1).next_clients(&reloaded, 16), ["second"]);
@@ -166,27 +167,30 @@ fn a_disconnect_names_its_node_from_cluster_version_9() {
 #[test]
 fn an_announcement_that_two_nodes_submit_is_published_once() {
     let mut bench = with_clients(9, &[]);
-    let announce = Extension::Announce {
+    let announce = Command::Announce {
         expected: vec![("n".into(), 0)],
         texts: vec![("n".into(), "t".into())],
         messages: vec![Message::clone(&message("e"))],
     };
     assert_eq!(bench.run(announce.clone().into()).0, Outcome::Done);
-    assert_eq!(bench.run(announce.into()).0, Outcome::Stale);
+    assert_eq!(bench.run(announce).0, Outcome::Stale);
     assert_eq!(bench.state.outbox_len_after(Position::default()), 1);
     assert_eq!(bench.state.checkpoint("n").text, "t");
 }
 
 #[test]
 fn the_encodings_do_not_change() {
-    let announce = Extension::Announce {
+    let announce = Command::Announce {
         expected: vec![("n".into(), 7)],
         texts: vec![("n".into(), "t".into())],
         messages: Vec::new(),
     };
-    assert_eq!(encode(&announce), *b"\x01\x13\x01\x01n\x07\x01\x01n\x01t\0");
+    assert_eq!(
+        body_of(&announce),
+        *b"\x01\x13\x01\x01n\x07\x01\x01n\x01t\0"
+    );
     let step = end_lost(vec!["c".into()]);
-    assert_eq!(encode(&step), *b"\x01\x18\x01\x01\x01\x01c");
+    assert_eq!(body_of(&step), *b"\x01\x18\x01\x01\x01\x01c");
     let drained = EndedOn::new(5, Some(NodeFault::Maintenance));
     assert_eq!(encode(&drained), [1, 5, 1, 1]);
 

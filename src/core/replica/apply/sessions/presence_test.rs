@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytestring::ByteString;
 use proptest::prelude::*;
 
-use crate::replica::command::{Command, ConnectCommand, Extension, TakeOver};
+use crate::replica::command::{Command, ConnectCommand, TakeOver};
 use crate::replica::event::Position;
 use crate::replica::outbox::OutboxEvent;
 use crate::replica::presence_read::{Presence, PresenceCursor, Start, Status, TooFarBehind};
@@ -94,7 +94,7 @@ fn event_versions(state: &State) -> Vec<u64> {
 
 fn configure(bench: &mut Bench, version: u16) {
     let grace_s = 0;
-    bench.run(Extension::Configure { version, grace_s }.into());
+    bench.run(Command::Configure { version, grace_s });
 }
 
 fn timed(now_ms: u64) -> Bench {

@@ -72,18 +72,6 @@ impl State {
         Outcome::Unsubscribed(existed)
     }
 
-    pub(in crate::replica::apply) fn queue_retained(
-        &mut self,
-        scope: &mut Scope,
-        page: &RetainedPage,
-    ) -> Outcome {
-        if page.carries_copy() {
-            self.store_copy(scope, page)
-        } else {
-            self.queue_page(scope, page, &[])
-        }
-    }
-
     /// `payloads` has the stored payload of each entry whose message lacks it.
     pub(in crate::replica::apply) fn queue_page(
         &mut self,

@@ -2,12 +2,13 @@
 
 use crate::mqtt::{QoS, ReasonCode};
 use crate::replica::command::{QueueStep, Target};
-use crate::replica::records::{RecordKey, encode};
+use crate::replica::format::body_of;
+use crate::replica::records::RecordKey;
 use crate::replica::retained::UnconfirmedValue;
 use crate::replica::testing::{
     Bench, connect, disconnect, expiring, message, on, outbox_of, to_session,
 };
-use crate::replica::{Command, ConnectCommand, Extension, Outcome, since};
+use crate::replica::{Command, ConnectCommand, Outcome, since};
 
 fn persistent(client: &str, connection: u64) -> ConnectCommand {
     ConnectCommand {
@@ -18,8 +19,8 @@ fn persistent(client: &str, connection: u64) -> ConnectCommand {
     }
 }
 
-fn set_window(connection: u64, window: u16) -> Extension {
-    Extension::SetWindow {
+fn set_window(connection: u64, window: u16) -> Command {
+    Command::SetWindow {
         client: "c".into(),
         connection: on(1, 1, connection),
         window,
@@ -36,8 +37,8 @@ fn value() -> UnconfirmedValue {
     }
 }
 
-fn set_unconfirmed(client: &str, count: usize) -> Extension {
-    Extension::SetUnconfirmed {
+fn set_unconfirmed(client: &str, count: usize) -> Command {
+    Command::SetUnconfirmed {
         client: client.into(),
         connection: on(1, 1, 1),
         values: vec![value(); count],
@@ -48,16 +49,16 @@ fn set_unconfirmed(client: &str, count: usize) -> Extension {
 fn a_wide_window_protects_its_entries_until_it_is_narrowed() {
     let mut bench = Bench::new();
     bench.connect(persistent("c", 1));
-    bench.run(set_window(1, 100).into());
+    bench.run(set_window(1, 100));
     assert_eq!(
-        bench.run(set_window(2, 10).into()).0,
+        bench.run(set_window(2, 10)).0,
         Outcome::Refused(ReasonCode::SessionTakenOver)
     );
     assert_eq!(bench.reloaded().stored_session("c").unwrap().window(), 100);
     for _ in 0..201 {
         bench.enqueue("c", &message("t"));
     }
-    bench.run(set_window(1, 50).into());
+    bench.run(set_window(1, 50));
     bench.enqueue("c", &message("t"));
     let kept: Vec<u64> = (1..=202).filter(|seq| ![51, 101].contains(seq)).collect();
     assert_eq!(bench.queued_seqs("c"), kept);
@@ -67,7 +68,7 @@ fn a_wide_window_protects_its_entries_until_it_is_narrowed() {
 fn a_wide_window_counts_as_sent_and_ends_with_its_connection() {
     let mut bench = Bench::new();
     bench.connect(persistent("c", 1));
-    bench.run(set_window(1, 100).into());
+    bench.run(set_window(1, 100));
     for _ in 0..150 {
         bench.enqueue("c", &message("t"));
     }
@@ -80,9 +81,9 @@ fn a_wide_window_counts_as_sent_and_ends_with_its_connection() {
 fn unconfirmed_values_last_as_long_as_their_session() {
     let mut bench = Bench::new();
     bench.connect(persistent("c", 1));
-    bench.run(set_unconfirmed("c", 1).into());
+    bench.run(set_unconfirmed("c", 1));
     bench.run(disconnect("c", on(1, 1, 1), false));
-    bench.run(set_unconfirmed("c", 0).into());
+    bench.run(set_unconfirmed("c", 0));
     assert_eq!(bench.reloaded().unconfirmed_values("c"), [value()]);
     bench.pass(101_000);
     assert_eq!(bench.reloaded().unconfirmed_values("c"), []);
@@ -94,7 +95,7 @@ fn sessions_with_many_unconfirmed_values_leave_room_for_one_with_few() {
     let mut store = |client: usize, count| {
         let client = client.to_string();
         bench.connect(persistent(&client, 1));
-        bench.run(set_unconfirmed(&client, count).into()).0 == Outcome::Done
+        bench.run(set_unconfirmed(&client, count)).0 == Outcome::Done
     };
     assert_eq!((0..16).filter(|client| store(*client, 16_000)).count(), 15);
     assert!(store(16, 1));
@@ -102,7 +103,7 @@ fn sessions_with_many_unconfirmed_values_leave_room_for_one_with_few() {
 
 #[test]
 fn the_encodings_are_fixed() {
-    let give_back = Extension::ReturnAssigned {
+    let give_back = Command::ReturnAssigned {
         client: "c".into(),
         connection: on(1, 1, 1),
         seqs: vec![5],
@@ -115,7 +116,7 @@ fn the_encodings_are_fixed() {
             &[1, 18, 1, b'c', 1, 1, 1, 1, 1, b't', 7, 8, 1, 9],
         ),
     ] {
-        assert_eq!(encode(&command), bytes);
+        assert_eq!(body_of(&command), bytes);
     }
     assert_eq!(RecordKey::Unconfirmed("c".into()).encode(), b"\x1Cc");
 }
@@ -125,7 +126,7 @@ fn the_encodings_are_fixed() {
 fn resumed_after_a_lost_connection(version: u16) -> Bench {
     let mut bench = Bench::new();
     let grace_s = 0;
-    bench.run(Extension::Configure { version, grace_s }.into());
+    bench.run(Command::Configure { version, grace_s });
     bench.connect(persistent("c", 1));
     for expiry_s in [Some(5), Some(5), Some(5), None, Some(5)] {
         let mut target = to_session("c");

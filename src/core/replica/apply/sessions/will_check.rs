@@ -14,12 +14,12 @@ use crate::replica::state::State;
 use crate::signal::ConnectionFacts;
 
 impl State {
-    /// See `Extension::CheckAllWills`.
+    /// See `Command::CheckAllWills`.
     pub fn checks_all_wills(&self) -> bool {
         self.sessions.due_wills.checks_all
     }
 
-    /// The due Wills after `id` that await `Extension::DecideWills`, oldest first.
+    /// The due Wills after `id` that await `Command::DecideWills`, oldest first.
     pub fn wills_to_check(&self, id: Position) -> impl Iterator<Item = (Position, &DueWill)> {
         self.sessions
             .due_wills
@@ -121,7 +121,8 @@ impl State {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::replica::command::{ConnectCommand, Extension};
+    use crate::replica::command::{Command, ConnectCommand};
+    use crate::replica::format::body_of;
     use crate::replica::records::{RecordKey, encode};
     use crate::replica::testing::{Bench, Disk, connect, disconnect, facts, on, will};
 
@@ -134,14 +135,11 @@ mod tests {
             ..connect("c", connection)
         });
         if has_login {
-            bench.run(
-                Extension::RecordLogin {
-                    client: "c".into(),
-                    connection,
-                    login: "{}".into(),
-                }
-                .into(),
-            );
+            bench.run(Command::RecordLogin {
+                client: "c".into(),
+                connection,
+                login: "{}".into(),
+            });
         }
         bench.run(disconnect("c", connection, true));
     }
@@ -174,7 +172,7 @@ mod tests {
         (1..=3).for_each(|number| lose(&mut bench, number, 0, true));
         let ids = waiting(&bench.state);
         disk.write(&mut bench.state);
-        bench.run(Extension::DecideWills(vec![(ids[2], true), (ids[1], false)]).into());
+        bench.run(Command::DecideWills(vec![(ids[2], true), (ids[1], false)]));
         disk.write(&mut bench.state);
         for state in [disk.load_whole(), bench.reloaded()] {
             assert_eq!(state.sessions.due_wills, bench.state.sessions.due_wills);
@@ -183,10 +181,11 @@ mod tests {
             assert!(published(&state).is_empty());
         }
         for _ in 0..2 {
-            bench.run(
-                Extension::DecideWills(vec![(ids[2], false), (ids[1], true), (ids[0], true)])
-                    .into(),
-            );
+            bench.run(Command::DecideWills(vec![
+                (ids[2], false),
+                (ids[1], true),
+                (ids[0], true),
+            ]));
         }
         assert_eq!(published(&bench.state), ["1", "3"]);
         disk.write(&mut bench.state);
@@ -197,7 +196,7 @@ mod tests {
     fn a_will_without_a_login_waits_only_while_all_are_checked() {
         let mut bench = Bench::new();
         for (number, checks_all) in [(1, true), (2, false)] {
-            bench.run(Extension::CheckAllWills(checks_all).into());
+            bench.run(Command::CheckAllWills(checks_all));
             assert_eq!(bench.reloaded().checks_all_wills(), checks_all);
             lose(&mut bench, number, 1, false);
             bench.pass(1_000);
@@ -230,21 +229,18 @@ mod tests {
             index: 2,
             ordinal: 3,
         };
-        let login = Extension::RecordLogin {
+        let login = Command::RecordLogin {
             client: "c".into(),
             connection: on(1, 2, 3),
             login: "l".into(),
         };
         let commands: [(_, &[u8]); 3] = [
-            (Extension::CheckAllWills(true), &[1, 20, 1]),
-            (
-                Extension::DecideWills(vec![(id, true)]),
-                &[1, 21, 1, 2, 3, 1],
-            ),
+            (Command::CheckAllWills(true), &[1, 20, 1]),
+            (Command::DecideWills(vec![(id, true)]), &[1, 21, 1, 2, 3, 1]),
             (login, &[1, 22, 1, b'c', 1, 2, 3, 1, b'l']),
         ];
         for (command, bytes) in commands {
-            assert_eq!(encode(&command), bytes);
+            assert_eq!(body_of(&command), bytes);
         }
         assert_eq!(
             RecordKey::DueWill(id).encode(),

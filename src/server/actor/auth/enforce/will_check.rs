@@ -15,7 +15,7 @@ use crate::actor::findings::{Incident, Kind};
 use crate::actor::mailbox::clock;
 use crate::cluster::SubmitError;
 use crate::mqtt::Message;
-use crate::replica::{Extension, ShardId, State};
+use crate::replica::{Command, ShardId, State};
 use crate::signal::ConnectionFacts;
 use crate::telemetry::RateLimited;
 
@@ -50,7 +50,7 @@ impl ServerContext {
         let submitted: Vec<_> = (0..cluster.shards())
             .map(ShardId)
             .filter(|shard| cluster.read(*shard, State::checks_all_wills) != Some(true))
-            .map(|shard| cluster.submit(shard, Extension::CheckAllWills(true).into()))
+            .map(|shard| cluster.submit(shard, Command::CheckAllWills(true)))
             .collect();
         try_join_all(submitted).await.map(drop)
     }

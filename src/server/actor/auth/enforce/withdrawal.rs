@@ -15,7 +15,7 @@ use crate::actor::context::ServerContext;
 use crate::auth::Principal;
 use crate::mqtt::Message;
 use crate::replica::session::StoredSession;
-use crate::replica::{ConnectionRef, Extension, Identity, ShardId, State, Subject};
+use crate::replica::{Command, ConnectionRef, Identity, ShardId, State, Subject};
 use crate::session::mount::{MountPoint, split_key};
 use crate::signal::ConnectionFacts;
 
@@ -265,7 +265,7 @@ impl ServerContext {
     /// The result is that of `review_will`.
     async fn cancel_will(&self, will: &DelayedWill, reason: &str) -> Option<bool> {
         let (cluster, facts) = (self.cluster()?, &will.facts);
-        let cancel = Extension::CancelWill {
+        let cancel = Command::CancelWill {
             client: facts.client_id.clone(),
             connected_at_ms: facts.connected_at_ms,
         };
@@ -316,13 +316,13 @@ impl ServerContext {
             .await?;
         if std::mem::replace(&mut login.denied, denied) != denied {
             let login = serde_json::to_string(&login).ok()?.into();
-            let record = Extension::RecordLogin {
+            let record = Command::RecordLogin {
                 client: facts.client_id.clone(),
                 connection,
                 login,
             };
             self.cluster()?
-                .submit(self.shard_of(&facts.client_id), record.into())
+                .submit(self.shard_of(&facts.client_id), record)
                 .await
                 .ok()?;
         }

@@ -64,9 +64,7 @@ impl Client {
             .as_ref()
             .map(|will| will.delay_interval_s.min(expiry_s));
         let mut command = self.connect_command(registration, &identity);
-        if checks_owner {
-            command.restrict_to_owner();
-        }
+        command.is_for_owner = checks_owner;
         let node = self.local.node();
         let has_messages = node.cluster().is_some_and(Cluster::has_recent_message);
         // The wait for a flush says nothing about the logs, and must not keep other clients out.
@@ -252,6 +250,7 @@ impl Client {
             discard_oldest: node.settings.queue.discard_oldest,
             lifecycle: node.renderer.lifecycle_wanted(),
             take_over: TakeOver::Any,
+            is_for_owner: false,
         }
     }
 

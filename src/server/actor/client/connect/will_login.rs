@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::actor::auth::will_login::WillLogin;
 use crate::actor::client::Client;
 use crate::mqtt::Message;
-use crate::replica::Extension;
+use crate::replica::Command;
 use crate::signal::ConnectionFacts;
 
 impl Client {
@@ -52,14 +52,11 @@ impl Client {
         if facts.login() == Some(&*login) {
             return;
         }
-        let record = Extension::RecordLogin {
+        let record = Command::RecordLogin {
             client: identity.client().clone(),
             connection: self.connection,
             login: login.into(),
         };
-        _ = self
-            .local
-            .node()
-            .submit_nowait(identity.shard, record.into());
+        _ = self.local.node().submit_nowait(identity.shard, record);
     }
 }

@@ -8,7 +8,7 @@ use crate::actor::client::Client;
 use crate::actor::findings::Kind;
 use crate::actor::shared;
 use crate::mqtt::{Delivery, GroupId, QoS, ReasonCode, Source, SubscriptionFilter};
-use crate::replica::{Extension, State};
+use crate::replica::{Command, State};
 use crate::signal::DropCause;
 
 impl Client {
@@ -141,14 +141,14 @@ impl Client {
         let Some(identity) = &self.identity else {
             return true;
         };
-        let withhold = Extension::Withhold {
+        let withhold = Command::Withhold {
             client: identity.client().clone(),
             connection: self.connection,
             seqs,
         };
         self.local
             .node()
-            .submit_nowait(identity.shard, withhold.into())
+            .submit_nowait(identity.shard, withhold)
             .is_ok()
     }
 

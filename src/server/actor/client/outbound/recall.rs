@@ -4,7 +4,7 @@ use crate::actor::client::Client;
 use crate::actor::shared;
 use crate::actor::worker::inspection::{SendState, SendStateRequest};
 use crate::mqtt::{Delivery, GroupId, Source};
-use crate::replica::{Extension, State};
+use crate::replica::{Command, State};
 
 /// The returned entries that a connection remembers.
 const RETURNED_MAX: usize = 1024;
@@ -61,12 +61,12 @@ impl Client {
             return;
         };
         returned.extend(&seqs);
-        let command = Extension::ReturnAssigned {
+        let command = Command::ReturnAssigned {
             client: identity.client().clone(),
             connection: self.connection,
             seqs,
         };
-        let submitted = self.local.node().submit(identity.shard, command.into());
+        let submitted = self.local.node().submit(identity.shard, command);
         self.defer(submitted, |outcome, client, ctx| {
             // The entries may still be in the queue, where only another connection would send them.
             if outcome.is_err() {

@@ -14,7 +14,7 @@ use crate::actor::mailbox::clock;
 use crate::actor::memory::buffers::Share;
 use crate::actor::{publish, shared};
 use crate::mqtt::{Delivery, GroupId, Message, Origin, QoS, Source, SubscriptionIds};
-use crate::replica::{Command, Extension, marked_without_content};
+use crate::replica::{Command, marked_without_content};
 use crate::session::{AckOutcome, KeptMemory, RefusedDelivery};
 use crate::signal::refused_delivery::DeliveryRefusal;
 use crate::signal::{DropCause, Receiver};
@@ -126,13 +126,13 @@ impl Client {
         seq: u64,
         refusal: DeliveryRefusal,
     ) -> Option<Command> {
-        Some(Command::from(Extension::DropRefused {
+        Some(Command::DropRefused {
             client: self.identity.as_ref()?.client().clone(),
             connection: self.connection,
-            group: group.cloned(),
+            group: group.cloned().map(Box::new),
             seq,
-            refusal,
-        }))
+            refusal: Box::new(refusal),
+        })
     }
 
     /// Submits this turn's refusals of the session's entries. Returns false if that failed.

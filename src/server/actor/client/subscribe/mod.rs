@@ -20,7 +20,7 @@ use crate::replica::command::SubscriptionRecord;
 use crate::replica::event::Outcome;
 use crate::replica::large_payload::INLINE_BYTES_MAX;
 use crate::replica::presence_read::Start;
-use crate::replica::{Command, CommandOption, Extension};
+use crate::replica::{Command, CommandOption};
 use crate::session::{Subscription, Ticket};
 use crate::signal::presence_topic::is_presence;
 
@@ -118,10 +118,10 @@ impl Client {
             subscriptions: records,
         };
         if has_cursors {
-            command = Command::from(Extension::With {
+            command = Command::With {
                 options: vec![CommandOption::StartCursors],
                 command: Box::new(command),
-            });
+            };
         }
         let submitted = self.local.node().submit_everywhere(shard, command);
         self.defer(submitted, answer);

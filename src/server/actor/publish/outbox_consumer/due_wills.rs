@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use super::{OutboxConsumer, RETRY};
 use crate::replica::session::DueWill;
-use crate::replica::{Extension, Position, State};
+use crate::replica::{Command, Position, State};
 
 /// The Wills that are read in one turn, and decided by one command.
 const BATCH_MAX: usize = 1024;
@@ -65,7 +65,7 @@ impl OutboxConsumer {
         *ticks = if differs && !is_needed { *ticks + 1 } else { 0 };
         if differs && (is_needed || *ticks >= NEEDLESS_TICKS_MAX) {
             // The next tick repeats a command that fails.
-            _ = cluster.submit_nowait(self.shard, Extension::CheckAllWills(is_needed).into());
+            _ = cluster.submit_nowait(self.shard, Command::CheckAllWills(is_needed));
         }
     }
 
@@ -136,7 +136,7 @@ impl OutboxConsumer {
             .iter()
             .map(|(id, _, result)| (*id, result.is_ok()))
             .collect();
-        let submitted = cluster.submit(self.shard, Extension::DecideWills(decisions).into());
+        let submitted = cluster.submit(self.shard, Command::DecideWills(decisions));
         ctx.spawn(
             submitted
                 .into_actor(self)
