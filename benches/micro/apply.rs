@@ -195,6 +195,7 @@ fn enqueue(client: usize, message: &Arc<Message>) -> Command {
         retain: false,
         subscription_ids: SubscriptionIds::new(),
         retained_origin: false,
+        routing_ns: None,
     };
     Command::Enqueue {
         message: Arc::clone(message),

@@ -152,6 +152,7 @@ fn add_in_transit(node: &ServerContext, in_transit: InTransit<'_>, exporter: &mu
                     retain: *retain,
                     subscription_ids,
                     retained_origin: false,
+                    routing_ns: None,
                 };
                 exporter.add_arriving(message, target);
             }

@@ -556,6 +556,7 @@ impl<S: Source> Restorer<'_, S> {
             retained_origin,
             subscription_ids: item.subscription_ids.clone(),
             message,
+            routing_ns: item.routing_ns,
         };
         let plan = Plan::Apply(Step::Entry {
             client: client.clone(),

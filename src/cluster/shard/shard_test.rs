@@ -178,6 +178,7 @@ impl Rig {
             retain: false,
             subscription_ids: SubscriptionIds::new(),
             retained_origin: false,
+            routing_ns: None,
         };
         self.apply(Command::Enqueue {
             message: message(topic),

@@ -2,7 +2,6 @@
 
 use troupemq_cluster::Cluster;
 use troupemq_core::replica::session::QueueEntry;
-use troupemq_server::actor::publish::routing_time;
 use troupemq_server::consumer::Item;
 
 use super::NAME;
@@ -49,7 +48,7 @@ pub(super) async fn routing_times(
                     .ok()
                     .and_then(|index| of_run.get_mut(index))
                 {
-                    *time = routing_time::of(&entry);
+                    *time = entry.routing_ns;
                 }
             }
             after = through;

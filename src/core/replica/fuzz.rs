@@ -678,6 +678,7 @@ fn targets(draw: &mut Draw<'_>) -> Vec<Target> {
             retain: draw.flag(),
             subscription_ids: SubscriptionIds::new(),
             retained_origin: draw.flag(),
+            routing_ns: None,
         }
     };
     let count = draw.pick(&[1, 2, 60]);

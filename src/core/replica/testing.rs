@@ -373,6 +373,7 @@ pub(super) fn to_session(client: &str) -> Target {
         retain: false,
         subscription_ids: [7].into_iter().collect(),
         retained_origin: false,
+        routing_ns: None,
     }
 }
 

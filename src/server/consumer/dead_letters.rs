@@ -96,6 +96,7 @@ fn append(queue: &str, message: &Arc<Message>) -> Command {
         retained_origin: false,
         subscription_ids: SubscriptionIds::new(),
         message: Some(Arc::clone(message)),
+        routing_ns: None,
     };
     Command::Restore(Box::new(Restore {
         queue_limit: u32::MAX,

@@ -34,7 +34,7 @@ const REPLICA: &[&str] = &[
     "large_payload",
     "time",
     "state",
-    "backup",
+    "backup format/routing_time",
     "apply",
     "mod",
 ];

@@ -317,6 +317,7 @@ impl Driver {
                     retain: *retained_origin,
                     subscription_ids: crate::mqtt::SubscriptionIds::new(),
                     retained_origin: *retained_origin,
+                    routing_ns: None,
                 };
                 let targets = vec![target; usize::from(*count)];
                 Command::Enqueue {

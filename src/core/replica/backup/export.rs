@@ -80,12 +80,14 @@ impl<'a> Exporter<'a> {
                 retain,
                 subscription_ids,
                 retained_origin,
+                routing_ns,
             } => {
                 entry = QueueEntry {
                     qos,
                     retain,
                     subscription_ids,
                     retained_origin,
+                    routing_ns,
                     ..entry
                 };
                 Owner::Session(client)
@@ -432,6 +434,7 @@ fn entry_item(owner: Owner, entry: QueueEntry, was_sent: bool, message: Option<H
         retain,
         retained_origin,
         subscription_ids,
+        routing_ns,
         ..
     } = entry;
     EntryItem {
@@ -443,5 +446,6 @@ fn entry_item(owner: Owner, entry: QueueEntry, was_sent: bool, message: Option<H
         retained_origin,
         subscription_ids,
         message,
+        routing_ns,
     }
 }

@@ -97,6 +97,7 @@ pub enum Owner {
 
 /// A queued message.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub struct EntryItem {
     pub owner: Owner,
     /// The position in the queue, which determines the Packet Identifier. 0 if it had none yet.
@@ -107,6 +108,9 @@ pub struct EntryItem {
     pub retain: bool,
     pub retained_origin: bool,
     pub subscription_ids: SubscriptionIds,
+    /// See `QueueEntry::routing_ns`.
+    #[serde(skip)]
+    pub routing_ns: Option<u32>,
     /// `None` after PUBREC.
     pub message: Option<Held>,
 }

@@ -21,6 +21,7 @@ pub struct Restore {
 
 /// One change. Steps for a session are ignored unless it exists and is persistent.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub enum Step {
     /// Creates an offline session, unless the client has one.
     Session {

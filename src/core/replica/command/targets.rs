@@ -8,6 +8,7 @@ use crate::signal::shortage::Shortage;
 
 /// A receiver of a queued message.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub enum Target {
     /// A session's queue. Ignored if the session no longer exists.
     Session {
@@ -18,6 +19,9 @@ pub enum Target {
         subscription_ids: SubscriptionIds,
         /// A retained message sent at subscribe time. These have a separate limit.
         retained_origin: bool,
+        /// See `QueueEntry::routing_ns`.
+        #[serde(skip)]
+        routing_ns: Option<u32>,
     },
     /// A shared subscription's queue, created if needed. The receiving member's subscription
     /// options are applied later.

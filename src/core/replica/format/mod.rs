@@ -9,6 +9,7 @@ mod command;
 mod connect;
 mod drop;
 mod facts;
+mod routing_time;
 mod targets;
 
 #[cfg(test)]

@@ -19,6 +19,7 @@ fn marker(retain: bool, subscription_ids: SubscriptionIds) -> Target {
         retain,
         subscription_ids,
         retained_origin: false,
+        routing_ns: None,
     }
 }
 

@@ -47,7 +47,8 @@ pub(crate) fn decode_entry(
     key: &[u8],
     value: &[u8],
 ) -> Result<(QueueEntry, Option<Reference>), RecordError> {
-    let (entry, reference) = decode_with_reference::<QueueEntry>(key, value)?;
+    let (mut entry, reference) = decode_with_reference::<QueueEntry>(key, value)?;
+    entry.finish_decoding(key);
     if reference.is_some() && entry.message.is_none() {
         Err(damaged(key, NO_MESSAGE))
     } else {

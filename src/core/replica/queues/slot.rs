@@ -13,12 +13,17 @@ use crate::signal::DropReason;
 
 /// A queued message as it is stored.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub struct QueueEntry {
     pub seq: u64,
     pub qos: QoS,
     pub retain: bool,
     pub retained_origin: bool,
     pub subscription_ids: SubscriptionIds,
+    /// The nanoseconds from the message's `received_at_ms` to its routing. `format` can store it only
+    /// for the queue of the MongoDB sink.
+    #[serde(skip)]
+    pub routing_ns: Option<u32>,
     /// `None` after PUBREC: only PUBREL is still to be exchanged.
     pub message: Option<Arc<Message>>,
 }
@@ -49,6 +54,7 @@ impl QueueEntry {
             retained_origin: false,
             subscription_ids: SubscriptionIds::new(),
             message: Some(message.clone()),
+            routing_ns: None,
         }
     }
 }
@@ -120,7 +126,7 @@ impl Slot {
     pub(crate) fn new(entry: QueueEntry) -> Self {
         let packed = pack(&entry);
         let bytes = clamped(entry.size_bytes());
-        let rest = if entry.subscription_ids.is_empty() {
+        let rest = if entry.subscription_ids.is_empty() && entry.routing_ns.is_none() {
             entry
                 .message
                 .map(|message| Rest::Plain(message, entry.retain))
@@ -346,6 +352,7 @@ impl Slot {
             retained_origin: self.is_retained_origin(),
             subscription_ids: SubscriptionIds::new(),
             message: None,
+            routing_ns: None,
         }
     }
 }
@@ -389,6 +396,7 @@ mod tests {
             retained_origin: false,
             subscription_ids: [7].into_iter().collect(),
             message: Some(expiring("t", Some(5), 1000)),
+            routing_ns: None,
         }
     }
 

@@ -461,7 +461,8 @@ impl State {
         } else {
             let decoded = self
                 .decode_with_payload(key, value, |entry: &mut QueueEntry| entry.message.as_mut())?;
-            let (entry, id) = decoded.ok_or_else(|| damaged(key, PAYLOAD_MISSING))?;
+            let (mut entry, id) = decoded.ok_or_else(|| damaged(key, PAYLOAD_MISSING))?;
+            entry.finish_decoding(key);
             (Slot::new(entry), id)
         };
         if slot.seq() != seq {

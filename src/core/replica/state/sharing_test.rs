@@ -86,6 +86,7 @@ fn as_retained(number: usize) -> Target {
         retain: true,
         subscription_ids,
         retained_origin: true,
+        routing_ns: None,
     }
 }
 

@@ -34,7 +34,7 @@ mod readable;
 mod releases;
 pub(crate) mod routed_sessions;
 mod routing;
-pub mod routing_time;
+mod routing_time;
 pub(crate) mod run;
 pub(crate) mod sparkplug;
 pub(crate) mod transit;
@@ -395,8 +395,9 @@ pub fn session_target(message: &Message, found: &ClientMatch) -> Option<Target> 
         client: found.route.client.clone(),
         qos,
         retain: message.retain && found.retain_as_published,
-        subscription_ids: routing_time::subscription_ids(message, found),
+        subscription_ids: found.subscription_ids.clone(),
         retained_origin: false,
+        routing_ns: routing_time::of(message, found),
     })
 }
 

@@ -839,6 +839,7 @@ fn assigned(client: &ByteString, retain: bool, subscription_ids: &SubscriptionId
         retain,
         subscription_ids,
         retained_origin: false,
+        routing_ns: None,
     }
 }
 

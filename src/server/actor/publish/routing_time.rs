@@ -1,17 +1,11 @@
 //! The time at which a message is routed to the MongoDB sink, which stores it as `receivedAtNanos`.
-//!
-//! `Message` has milliseconds only, and its encoding is released. A consumer has no Subscription
-//! Identifiers, so that field of its queue entry holds the nanoseconds from `received_at_ms` to the
-//! routing. Older nodes store the field and do not use it.
+//! `Message` has milliseconds only.
 
 use std::cell::Cell;
 
-use smallvec::SmallVec;
-
 use crate::cluster::clock::wall_ns;
-use crate::mqtt::{Message, SubscriptionIds};
+use crate::mqtt::Message;
 use crate::replica::consumer;
-use crate::replica::session::QueueEntry;
 use crate::routing::ClientMatch;
 
 /// The queues of other consumers do without the clock read and the bytes.
@@ -23,28 +17,18 @@ thread_local! {
     static LAST_NS: Cell<u64> = const { Cell::new(0) };
 }
 
-/// What the queue entry for a matched subscription stores as its Subscription Identifiers.
+/// `QueueEntry::routing_ns` for a matched subscription.
 #[inline]
-pub(super) fn subscription_ids(message: &Message, found: &ClientMatch) -> SubscriptionIds {
-    if consumer::name_of(&found.route.client) == Some(TIMED_CONSUMER) {
-        stamp(message)
-    } else {
-        found.subscription_ids.clone()
-    }
-}
-
-/// For an entry of the sink's queue, the nanoseconds from `received_at_ms` to its routing. `None`
-/// if a node of an older release routed it.
-pub fn of(entry: &QueueEntry) -> Option<u32> {
-    entry.subscription_ids.first().copied()
+pub(super) fn of(message: &Message, found: &ClientMatch) -> Option<u32> {
+    (consumer::name_of(&found.route.client) == Some(TIMED_CONSUMER)).then(|| stamp(message))
 }
 
 /// The current time, as the sink's queue entry holds it.
-fn stamp(message: &Message) -> SubscriptionIds {
+fn stamp(message: &Message) -> u32 {
     let now_ns = after(LAST_NS.get(), wall_ns());
     LAST_NS.set(now_ns);
     let since_ns = now_ns.saturating_sub(message.received_at_ms.saturating_mul(1_000_000));
-    SmallVec::from([u32::try_from(since_ns).unwrap_or(u32::MAX)])
+    u32::try_from(since_ns).unwrap_or(u32::MAX)
 }
 
 /// Keeps the times of one thread distinct, unless the clock was set back.

@@ -75,6 +75,7 @@ async fn a_held_qos_0_value_precedes_a_newer_stored_value_of_its_topic() {
             retained_origin: false,
             subscription_ids: SubscriptionIds::new(),
             message: Some(value(topic, 2)),
+            routing_ns: None,
         };
         assert!(matches!(
             queue.order_entry(&grant(), &entry, &mut Batch::default()),

@@ -193,6 +193,7 @@ impl Store<'_> {
             retain: true,
             subscription_ids: entry.subscription_ids.clone(),
             retained_origin: true,
+            routing_ns: None,
         };
         let mut targets = Targets::default();
         targets.set_dropped(shortage, vec![receiver]);

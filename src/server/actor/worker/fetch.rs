@@ -262,6 +262,7 @@ mod tests {
             retained_origin: false,
             subscription_ids: SubscriptionIds::new(),
             message: None,
+            routing_ns: None,
         };
         seqs.iter().map(entry).collect()
     }

@@ -410,6 +410,7 @@ fn enqueue(client: &str, text: &str) -> Addressed {
         retain: false,
         subscription_ids,
         retained_origin: false,
+        routing_ns: None,
     }];
     (
         key_of(client),

@@ -31,6 +31,7 @@ impl State {
             retained_origin: true,
             subscription_ids: retained.subscription_ids.clone(),
             message: Some(message),
+            routing_ns: None,
         };
         let length = self.payloads.length(id);
         // A payload that is not written yet cannot be read from disk.

@@ -56,6 +56,7 @@ impl State {
                     retain,
                     subscription_ids,
                     retained_origin,
+                    routing_ns,
                 } => {
                     if self.is_successor(client, options) {
                         continue;
@@ -67,6 +68,7 @@ impl State {
                         retained_origin: *retained_origin,
                         subscription_ids: subscription_ids.clone(),
                         message: Some(message.clone()),
+                        routing_ns: *routing_ns,
                     };
                     self.enqueue_for_session(scope, client, message, entry, bounds);
                 }

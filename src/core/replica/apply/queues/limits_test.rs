@@ -117,6 +117,7 @@ fn retained_deliveries_do_not_count_and_are_never_rejected() {
         retain: true,
         subscription_ids,
         retained_origin: true,
+        routing_ns: None,
     };
     assert_eq!(
         send(&mut bench, "r", 5000, vec![retained; 2]),

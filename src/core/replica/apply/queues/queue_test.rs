@@ -168,6 +168,7 @@ fn messages_of_retained_origin_are_counted_apart() {
         retain: true,
         subscription_ids: crate::mqtt::SubscriptionIds::new(),
         retained_origin: true,
+        routing_ns: None,
     };
     let mut enqueue = |topic, target: &Target| {
         outbox_of(
@@ -629,6 +630,7 @@ fn a_qos2_message_once_sent_does_not_expire() {
             retain,
             subscription_ids,
             retained_origin,
+            routing_ns: None,
         };
         bench.run(Command::Enqueue {
             message: expiring("t", Some(5), now_ms),
@@ -849,6 +851,7 @@ fn messages_of_retained_origin_have_a_limit_of_their_own() {
         retained_origin: true,
         subscription_ids: crate::mqtt::SubscriptionIds::new(),
         message: Some(message("t")),
+        routing_ns: None,
     };
     let mut queue = Queue::default();
     let mut head = QueueHead::new(0, false);
@@ -933,6 +936,7 @@ fn a_qos_2_message_sent_beyond_the_window_does_not_expire_with_or_without_a_rest
         retain,
         subscription_ids,
         retained_origin,
+        routing_ns: None,
     };
     bench.run(Command::Enqueue {
         message: expiring("t", Some(1), bench.now_ms),

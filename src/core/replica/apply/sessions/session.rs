@@ -99,6 +99,7 @@ impl State {
                 retain: true,
                 subscription_ids: entry.subscription_ids.clone(),
                 retained_origin: true,
+                routing_ns: None,
             };
             let (options, bounds) = (RoutingOptions::NONE, self.queues.bounds());
             self.enqueue_for_each(scope, &entry.message, &[target], options, bounds);
