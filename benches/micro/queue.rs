@@ -27,6 +27,7 @@ pub fn all(criterion: &mut Criterion) {
             retain: false,
             subscription_ids: SubscriptionIds::new(),
             dup: false,
+            earlier_deliveries: 0,
             source: Source::Local,
         };
         for _ in 0..waiting {

@@ -57,6 +57,7 @@ pub fn all(criterion: &mut Criterion) {
                         retain: false,
                         subscription_ids,
                         dup: false,
+                        earlier_deliveries: 0,
                         source: Source::Local,
                     };
                     assert!(machine.deliver(delivery, NOW, &mut out));

@@ -23,6 +23,8 @@ pub struct Delivery {
     pub subscription_ids: SubscriptionIds,
     /// Sent before on an earlier connection of the session [MQTT-3.3.1-1].
     pub dup: bool,
+    /// How many members of a shared subscription have left with this message in flight.
+    pub earlier_deliveries: u32,
     pub source: Source,
 }
 

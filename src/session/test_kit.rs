@@ -193,6 +193,7 @@ pub(super) fn delivery(qos: QoS, source: Source) -> Delivery {
         retain: false,
         subscription_ids: SubscriptionIds::new(),
         dup: false,
+        earlier_deliveries: 0,
         source,
     }
 }

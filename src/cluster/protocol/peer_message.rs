@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use bytestring::ByteString;
 use serde::{Deserialize, Serialize};
+use troupemq_core::queue::dispatch::MemberProperties;
 
 use crate::mqtt::{GroupId, Message, QoS, SubscriptionIds};
 use crate::replica::large_payload::{INLINE_BYTES_MAX, with_payload};
@@ -38,7 +39,8 @@ pub enum PeerMessage {
         message: Arc<Message>,
         qos: QoS,
         retain: bool,
-        subscription_ids: SubscriptionIds,
+        #[serde(rename = "subscription_ids")]
+        properties: MemberProperties,
         dup: bool,
         client: ByteString,
         connection: ConnectionRef,
@@ -50,7 +52,8 @@ pub enum PeerMessage {
         seq: u64,
         qos: QoS,
         retain: bool,
-        subscription_ids: SubscriptionIds,
+        #[serde(rename = "subscription_ids")]
+        properties: MemberProperties,
         dup: bool,
         client: ByteString,
         connection: ConnectionRef,

@@ -39,6 +39,7 @@ fn delivery(name: u32, qos: QoS, expiry_s: Option<u32>) -> Delivery {
         retain: false,
         subscription_ids: SubscriptionIds::new(),
         dup: false,
+        earlier_deliveries: 0,
         source: Source::Local,
     }
 }

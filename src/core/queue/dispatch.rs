@@ -21,9 +21,9 @@
 //! | `recovery.rs` | Entries that members got from an earlier dispatcher |
 //! | `keyed.rs`, `key_order.rs` | The other way to choose, which keeps related entries with one member |
 
-pub mod delivery_count;
 mod key_order;
 mod keyed;
+mod member_properties;
 mod members;
 mod recall;
 mod recovery;
@@ -33,6 +33,7 @@ use std::ops::Bound;
 
 pub use key_order::Path;
 use key_order::{KeyOrder, Stage};
+pub use member_properties::MemberProperties;
 use members::Members;
 use recall::Sending;
 

@@ -22,7 +22,6 @@ use std::num::NonZeroU16;
 
 use bytes::BytesMut;
 use bytestring::ByteString;
-use troupemq_core::queue::dispatch::delivery_count;
 
 use crate::interface::effect::{AckOutcome, Effect};
 use crate::interface::now::Now;
@@ -150,7 +149,9 @@ impl Outbound {
             publish.topic = topic.clone();
             own_topic = Some(topic);
         }
-        mark_repeat(&mut publish, peer);
+        if delivery.earlier_deliveries > 0 && peer.protocol.is_v5() {
+            mark_repeat(&mut publish, delivery.earlier_deliveries, peer);
+        }
         let Some(packet) = self.within_size(
             publish,
             own_topic.as_ref().unwrap_or(&delivery.message.topic),
@@ -189,7 +190,7 @@ impl Outbound {
     ) -> bool {
         if delivery.message.is_expired(now.wall_ms)
             || self.aliases.applies_to(topic)
-            || delivery_count::of(&delivery.subscription_ids).is_some()
+            || delivery.earlier_deliveries > 0
         {
             return false;
         }
@@ -450,16 +451,11 @@ fn send_pubrel(packet_id: PacketId, code: ReasonCode, peer: &Peer, out: &mut Vec
     peer.send(Packet::Pubrel(ack(packet_id, code)), out);
 }
 
-/// Moves the number of a repeat's deliveries into a user property, if the packet has room for it.
-fn mark_repeat(publish: &mut Publish, peer: &Peer) {
-    let properties = &mut publish.properties;
-    let Some(count) = delivery_count::of(&properties.subscription_identifiers) else {
-        return;
-    };
-    properties.subscription_identifiers.pop();
-    properties.user_properties.push((
-        ByteString::from_static(delivery_count::PROPERTY),
-        count.to_string().into(),
+/// Adds the number of a repeat's deliveries, this one included, if the packet has room for it.
+fn mark_repeat(publish: &mut Publish, earlier_deliveries: u32, peer: &Peer) {
+    publish.properties.user_properties.push((
+        ByteString::from_static("troupemq-delivery-count"),
+        earlier_deliveries.saturating_add(1).to_string().into(),
     ));
     if !peer.fits(&Packet::Publish(Box::new(publish.clone()))) {
         publish.properties.user_properties.pop();

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use smallvec::SmallVec;
-use troupemq_core::queue::dispatch::delivery_count;
 
 use super::refused::KeptMemory;
 use crate::interface::activity::RefusedDelivery;
@@ -714,8 +713,10 @@ fn a_repeat_has_the_number_of_its_deliveries_if_that_fits() {
         subscription_ids: SmallVec::from([4]),
         ..delivery(Q1, share(1))
     };
-    let mut repeat = plain();
-    delivery_count::append(&mut repeat.subscription_ids, 2);
+    let repeat = Delivery {
+        earlier_deliveries: 2,
+        ..plain()
+    };
     let published = |version, maximum_packet_size, delivery: &Delivery| {
         let mut connect = connect(version);
         connect.properties.maximum_packet_size = maximum_packet_size;

@@ -7,6 +7,7 @@
 mod carrier;
 mod command;
 mod connect;
+mod delivery_count;
 mod drop;
 mod facts;
 mod routing_time;

@@ -335,6 +335,7 @@ impl ServerContext {
                     retain,
                     subscription_ids,
                     dup: false,
+                    earlier_deliveries: 0,
                     source: Source::Local,
                 };
                 let receiver = Receiver::Consumer(queue.limits.name.clone());

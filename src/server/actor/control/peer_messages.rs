@@ -98,7 +98,7 @@ fn handle_shared(node: &Arc<ServerContext>, from: NodeId, message: PeerMessage) 
             message,
             qos,
             retain,
-            subscription_ids,
+            properties,
             dup,
             client,
             connection,
@@ -111,8 +111,9 @@ fn handle_shared(node: &Arc<ServerContext>, from: NodeId, message: PeerMessage) 
                 message,
                 qos,
                 retain,
-                subscription_ids,
+                subscription_ids: properties.subscription_ids,
                 dup,
+                earlier_deliveries: properties.earlier_deliveries,
                 source,
             }));
             shared::arrivals::arrive(node, from, (&client, connection), (group, seq), whole);
@@ -122,7 +123,7 @@ fn handle_shared(node: &Arc<ServerContext>, from: NodeId, message: PeerMessage) 
             seq,
             qos,
             retain,
-            subscription_ids,
+            properties,
             dup,
             client,
             connection,
@@ -131,8 +132,9 @@ fn handle_shared(node: &Arc<ServerContext>, from: NodeId, message: PeerMessage) 
                 message,
                 qos,
                 retain,
-                subscription_ids,
+                subscription_ids: properties.subscription_ids,
                 dup,
+                earlier_deliveries: properties.earlier_deliveries,
                 source,
             }));
             shared::arrivals::arrive(node, from, (&client, connection), (group, seq), stored);

@@ -41,6 +41,7 @@ impl Arrival {
             retain,
             subscription_ids,
             dup,
+            earlier_deliveries,
             ..
         } = *delivery;
         Self::Stored(Box::new(move |message, source| Delivery {
@@ -49,6 +50,7 @@ impl Arrival {
             retain,
             subscription_ids,
             dup,
+            earlier_deliveries,
             source,
         }))
     }
@@ -152,6 +154,7 @@ mod tests {
             retain: false,
             subscription_ids: SubscriptionIds::new(),
             dup: false,
+            earlier_deliveries: 0,
             source,
         }
     }

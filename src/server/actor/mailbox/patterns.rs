@@ -172,6 +172,7 @@ impl Outlet {
             retain: false,
             subscription_ids,
             dup,
+            earlier_deliveries: 0,
             source,
         };
         self.0.post(ClientItem::Deliver(Box::new(delivery)));

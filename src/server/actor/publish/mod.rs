@@ -383,6 +383,7 @@ pub fn delivery(
         retain,
         subscription_ids,
         dup: false,
+        earlier_deliveries: 0,
         source: Source::Local,
     }
 }

@@ -765,6 +765,7 @@ impl Queue {
                 retain: entry.retain,
                 subscription_ids: entry.subscription_ids,
                 dup: entry.seq <= self.sent_seq,
+                earlier_deliveries: 0,
                 source: Source::Queue { seq: entry.seq },
             })),
             None => ClientItem::ResumeRelease { seq: entry.seq },

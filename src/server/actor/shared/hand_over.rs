@@ -10,9 +10,9 @@ use tokio::time::Instant;
 use crate::actor::mailbox::clock;
 use crate::actor::worker::fetch::RELOADED_BYTES_MIN;
 use crate::cluster::PeerMessage;
-use crate::mqtt::{Delivery, Message, QoS, Source, SubscriptionIds};
+use crate::mqtt::{Delivery, Message, QoS, Source};
 use crate::queue::Dispatched;
-use crate::queue::dispatch::delivery_count;
+use crate::queue::dispatch::MemberProperties;
 use crate::replica::command::{Assignment, QueueStep};
 use crate::replica::large_payload::INLINE_BYTES_MAX;
 use crate::replica::{ConnectionRef, ShardId, State};
@@ -224,24 +224,15 @@ impl SharedSubscription {
         Delivery {
             qos: message.qos.min(member.options.qos),
             retain: message.retain && member.options.retain_as_published,
-            subscription_ids: self.identifiers(seq, member),
+            subscription_ids: member.identifier.into_iter().collect(),
             dup: false,
+            earlier_deliveries: self.dispatcher.earlier_deliveries(seq),
             source: Source::Share {
                 group: self.group.clone(),
                 seq,
             },
             message,
         }
-    }
-
-    /// The member's Subscription Identifier, and for a repeat the number of its deliveries.
-    fn identifiers(&self, seq: u64, member: &Member) -> SubscriptionIds {
-        let mut identifiers = member.identifier.into_iter().collect();
-        let earlier = self.dispatcher.earlier_deliveries(seq);
-        if earlier > 0 {
-            delivery_count::append(&mut identifiers, earlier);
-        }
-        identifiers
     }
 
     /// Posts each local member's deliveries at once, so that they leave in one write.
@@ -290,7 +281,10 @@ impl SharedSubscription {
             message: delivery.message,
             qos: delivery.qos,
             retain: delivery.retain,
-            subscription_ids: delivery.subscription_ids,
+            properties: MemberProperties {
+                subscription_ids: delivery.subscription_ids,
+                earlier_deliveries: delivery.earlier_deliveries,
+            },
             dup: delivery.dup,
             client: member.route.client.clone(),
             connection,
@@ -311,7 +305,10 @@ impl SharedSubscription {
             seq,
             qos,
             retain,
-            subscription_ids: self.identifiers(seq, member),
+            properties: MemberProperties {
+                subscription_ids: member.identifier.into_iter().collect(),
+                earlier_deliveries: self.dispatcher.earlier_deliveries(seq),
+            },
             dup: false,
             client: member.route.client.clone(),
             connection,

@@ -636,6 +636,7 @@ impl Hub {
                 retain: target.retain,
                 subscription_ids: target.subscription_ids,
                 dup: false,
+                earlier_deliveries: 0,
                 source: Source::Local,
             });
             self.local.deliver(target.connection, delivery);

@@ -315,6 +315,7 @@ pub(super) fn delivery(draw: &mut Draw<'_>, wall_ms: u64) -> Delivery {
         retain: flags & 16 != 0,
         subscription_ids,
         dup: flags & 32 != 0,
+        earlier_deliveries: 0,
         source,
     }
 }

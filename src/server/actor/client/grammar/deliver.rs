@@ -40,6 +40,7 @@ fn copy(message: &Arc<Message>, subscribed: &Subscribed, qos: QoS, source: Sourc
         retain: false,
         subscription_ids,
         dup: false,
+        earlier_deliveries: 0,
         source,
     }
 }

@@ -326,6 +326,7 @@ mod tests {
             retain: false,
             subscription_ids: SubscriptionIds::new(),
             dup: false,
+            earlier_deliveries: 0,
             source,
         }
     }
