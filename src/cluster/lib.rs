@@ -1,7 +1,7 @@
 //! Replication and clustering: Raft groups over openraft, the peer transport, membership, failure
 //! detection and exactly-once command submission.
 //!
-//! The modules form layers, listed in docs/internals/layers.md. Each imports only from lower
+//! The modules form layers, listed in src/troupemq/tidy/layers.rs. Each imports only from lower
 //! layers.
 
 #![cfg_attr(

@@ -62,7 +62,8 @@ listeners:
     # -- Delays new connections during a connect storm.
     enabled: true
     # -- Connections per second, per listener and pod. Null admits them as fast as spare CPU allows,
-    # unless burst is set; see "Connect rate" in docs/internals/kubernetes.md.
+    # unless burst is set. It is then 1000 for each requested core up to eight, or 500 with TLS, and
+    # at least 500. With your own users or login service, it is 500.
     perSecond: null
     # -- Connections allowed in a burst. Null means 1000 if perSecond is set.
     burst: null

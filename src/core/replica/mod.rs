@@ -4,7 +4,7 @@
 //! It cannot fail, and it uses no clock or randomness: the leader stamps each proposal with the
 //! time. No result depends on the iteration order of a hash table.
 //!
-//! docs/internals/layers.md lists the layers. The inline modules below only re-export, for other
+//! src/troupemq/tidy/layers.rs lists the layers. The inline modules below only re-export, for other
 //! crates.
 
 #![warn(clippy::wildcard_enum_match_arm)]

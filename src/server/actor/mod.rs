@@ -8,7 +8,7 @@
 //! `ServerContext` holds for it.
 //!
 //! `mailbox`, `context`, `flow`, `publish`, `worker` and `control` serve all of these, and
-//! `findings.rs` records what has gone wrong for each client id. `docs/internals/layers.md` says
+//! `findings.rs` records what has gone wrong for each client id. `src/troupemq/tidy/layers.rs` says
 //! which folder may import which.
 
 pub mod auth;

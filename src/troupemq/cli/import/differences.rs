@@ -207,7 +207,7 @@ const OF_ALL: &[&str] = &[
     "a client whose will has a topic with a leading $ is refused, except for a bridge's state",
     "the Keep Alive timeout is exactly 1.5 times the interval, which can be a few seconds earlier",
     "an MQTT 5 client gets DISCONNECT with a reason code at shutdown, and when a reload ends its connection",
-    "a protocol error can get another response; see the reason codes in docs/internals/protocol-choices.md",
+    "a protocol error can get another response; see the reason codes in docs/troubleshooting.md",
 ];
 
 /// Options for which Mosquitto opens port 1883 on all interfaces, if they precede the first
