@@ -101,7 +101,7 @@ fn a_message_counts_until_it_is_written() {
     let local = node(false);
     let mut queue = MemoryQueue::default();
     push(&mut queue, &local, 0);
-    assert_matches!(queue.pop(&local, 1, 0, |_, _, _| true), Pop::Deliver(_));
+    assert_matches!(queue.pop(&local, 1, 0, |_, _| true), Pop::Deliver(_));
     assert_eq!(
         (used(&local), queue.weight),
         (message(SIZE).size_bytes(), message(SIZE).size_bytes())
@@ -154,7 +154,7 @@ fn a_queue_is_listed_while_it_has_a_backlog() {
     assert_eq!(listed(&mut queue), []);
     (0..6).for_each(|number| drop(push(&mut queue, &local, number)));
     assert_eq!(listed(&mut queue), [(8, 47)]);
-    while queue.pop(&local, 1, 0, |_, _, _| true) != Pop::Empty {}
+    while queue.pop(&local, 1, 0, |_, _| true) != Pop::Empty {}
     assert_eq!(listed(&mut queue), []);
     queue.tick(&local, 7, |_, _, _| {});
     assert!(!queue.needs_tick());
