@@ -15,7 +15,7 @@ use crate::diagnostic::{ConfigErrors, Diagnostic, Report};
 use crate::limits::CREDENTIALS_SIZE_MAX;
 use crate::schema::{Rule, Section, View};
 use crate::sections::listeners;
-use crate::{read_bounded, text, without_permissions};
+use crate::{read_bounded, redact, text, without_permissions};
 
 /// Parsing stops after this many diagnostics.
 const DIAGNOSTICS_MAX: usize = 20;
@@ -214,7 +214,11 @@ pub(crate) fn section() -> Section {
 
 pub(crate) fn read(element: &View<'_>) -> MosquittoAccess {
     for open in element.all("not-imported") {
-        let text = open.content().unwrap_or_default();
+        let text = if open.is_substituted() {
+            redact::VALUE
+        } else {
+            open.content().unwrap_or_default()
+        };
         open.error(format!(
             "{text}; remove this element once the protection is replaced or no longer needed"
         ));
@@ -264,9 +268,11 @@ pub(crate) fn read(element: &View<'_>) -> MosquittoAccess {
         let found = policy
             .load()
             .map_or_else(|failed| failed.errors, |(_, warnings)| warnings);
-        found
-            .into_iter()
-            .for_each(|diagnostic| view.report().adopt_once(diagnostic));
+        for diagnostic in found {
+            let file = view.at("password-file").redact_path(&diagnostic.file);
+            let file = view.at("acl-file").redact_path(&file);
+            view.report().adopt_once(Diagnostic { file, ..diagnostic });
+        }
         policies.push(policy);
     }
     MosquittoAccess { policies }
