@@ -79,8 +79,8 @@ struct Header {
     delimiter: u8,
     line: u32,
     cells: StringRecord,
-    /// The column of each cell. `None` for an attribute, or an empty or unknown title.
-    columns: Vec<Option<Column>>,
+    /// The position of each known column, except notes.
+    columns: Vec<(usize, Column)>,
     /// The position and name of each attribute.
     attributes: Vec<(usize, String)>,
 }
@@ -120,8 +120,10 @@ fn records(text: &str, delimiter: u8) -> impl Iterator<Item = Located<'_>> {
     })
 }
 
-fn columns(cells: &StringRecord) -> Vec<Option<Column>> {
-    cells.iter().map(Column::titled).collect()
+fn columns(cells: &StringRecord) -> Vec<(usize, Column)> {
+    let known = |(at, cell): (usize, &str)| Some((at, Column::titled(cell)?));
+    let all = cells.iter().enumerate().filter_map(known);
+    all.filter(|(_, column)| *column != Column::Notes).collect()
 }
 
 fn attribute_columns(cells: &StringRecord) -> Vec<(usize, String)> {
@@ -218,20 +220,17 @@ pub(super) fn read(
 
 impl Header {
     fn position(&self, column: Column) -> Option<usize> {
-        self.columns.iter().position(|known| *known == Some(column))
+        let (at, _) = self.columns.iter().find(|(_, known)| *known == column)?;
+        Some(*at)
     }
 
     /// The positions of the cells that are imported.
     fn used_positions(&self) -> impl Iterator<Item = usize> {
-        let is_used = |(at, column): (usize, &Option<Column>)| {
-            (!matches!(column, None | Some(Column::Notes | Column::Superuser))).then_some(at)
-        };
-        let attributes = self.attributes.iter().map(|(at, _)| *at);
-        self.columns
-            .iter()
-            .enumerate()
-            .filter_map(is_used)
-            .chain(attributes)
+        let columns = self.columns.iter();
+        columns
+            .filter(|(_, column)| *column != Column::Superuser)
+            .map(|(at, _)| *at)
+            .chain(self.attributes.iter().map(|(at, _)| *at))
     }
 
     /// A row's cell in a column, unless it is empty.
@@ -258,10 +257,10 @@ impl Header {
             }
         }
         let has = |column| self.position(column).is_some();
-        for (at, (cell, column)) in self.cells.iter().zip(&self.columns).enumerate() {
+        for (at, cell) in self.cells.iter().enumerate() {
             let number = at + 1;
             let is_attribute = || self.attributes.iter().any(|(other, _)| *other == at);
-            match *column {
+            match Column::titled(cell) {
                 Some(Column::Notes) => {}
                 Some(column) if self.position(column) != Some(at) => {
                     return Err(format!(
@@ -323,7 +322,7 @@ impl Header {
     /// password with a delimiter.
     fn may_continue_password(&self, cells: &StringRecord) -> bool {
         self.position(Column::Password).is_some_and(|at| {
-            let next = self.columns.get(at + 1).copied().flatten();
+            let next = self.cells.get(at + 1).and_then(Column::titled);
             !matches!(
                 next,
                 Some(Column::Roles | Column::Enabled | Column::Disabled)
