@@ -16,7 +16,7 @@ use crate::make;
 /// Commands per log entry.
 const BATCH: usize = 100;
 
-pub fn all(criterion: &mut Criterion) {
+pub(crate) fn all(criterion: &mut Criterion) {
     let message = make::message(QoS::AtLeastOnce);
     for sessions in [1_000_usize, 10_000, 100_000] {
         let mut bench = Shard::with(sessions);

@@ -9,7 +9,7 @@ use crate::make;
 
 const MAX: usize = 1 << 28;
 
-pub fn all(criterion: &mut Criterion) {
+pub(crate) fn all(criterion: &mut Criterion) {
     let packets = [
         (
             "CONNECT",
@@ -55,7 +55,7 @@ pub fn all(criterion: &mut Criterion) {
     group.finish();
 }
 
-pub fn encoded(packet: &Packet) -> Bytes {
+pub(crate) fn encoded(packet: &Packet) -> Bytes {
     let mut out = BytesMut::new();
     codec::encode(packet, ProtocolVersion::V5, &mut out);
     out.freeze()

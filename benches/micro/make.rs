@@ -7,9 +7,9 @@ use bytestring::ByteString;
 use troupemq_mqtt::packet::{Connect, ConnectProperties, PacketId, Publish, PublishProperties};
 use troupemq_mqtt::{Message, Origin, ProtocolVersion, QoS};
 
-pub const NOW_MS: u64 = 1_700_000_000_000;
+pub(crate) const NOW_MS: u64 = 1_700_000_000_000;
 
-pub fn connect(client: &str) -> Connect {
+pub(crate) fn connect(client: &str) -> Connect {
     Connect {
         protocol: ProtocolVersion::V5,
         clean_start: true,
@@ -23,7 +23,7 @@ pub fn connect(client: &str) -> Connect {
 }
 
 /// 64 bytes to a topic of four levels.
-pub fn publish(qos: QoS) -> Publish {
+pub(crate) fn publish(qos: QoS) -> Publish {
     Publish {
         dup: false,
         qos,
@@ -35,7 +35,7 @@ pub fn publish(qos: QoS) -> Publish {
     }
 }
 
-pub fn message(qos: QoS) -> Arc<Message> {
+pub(crate) fn message(qos: QoS) -> Arc<Message> {
     let Publish { topic, payload, .. } = publish(qos);
     Arc::new(Message {
         topic,

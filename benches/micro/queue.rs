@@ -15,7 +15,7 @@ const LIMITS: QueueLimits = QueueLimits {
     qos0_bytes_max: 1 << 30,
 };
 
-pub fn all(criterion: &mut Criterion) {
+pub(crate) fn all(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("queue: push and pop, by queue length");
     group.throughput(Throughput::Elements(1));
     let message = make::message(QoS::AtLeastOnce);

@@ -15,7 +15,7 @@ const OPTIONS: SubscriptionOptions = SubscriptionOptions {
     retain_handling: RetainHandling::Send,
 };
 
-pub fn all(criterion: &mut Criterion) {
+pub(crate) fn all(criterion: &mut Criterion) {
     for size in SIZES {
         let table = filled(size);
         let topics: Vec<String> = (0..1_000)

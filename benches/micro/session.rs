@@ -18,7 +18,7 @@ const NOW: Now = Now {
     wall_ms: make::NOW_MS,
 };
 
-pub fn all(criterion: &mut Criterion) {
+pub(crate) fn all(criterion: &mut Criterion) {
     let mut group = criterion.benchmark_group("session");
     group.throughput(Throughput::Elements(1));
     let settings = Arc::new(settings());

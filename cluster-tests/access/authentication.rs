@@ -310,7 +310,7 @@ fn further(method: &str, data: &str) -> Packet {
 }
 
 /// Logs in, and checks that the server knows the password too.
-pub async fn log_in(node: &Node, client_id: &str, method: &str) -> Client {
+pub(crate) async fn log_in(node: &Node, client_id: &str, method: &str) -> Client {
     let scram = Scram::new(method, "carol", "pencil");
     let (mut client, data) = begin(node, client_id, &scram, method).await;
     let (message, signature) = scram.last(&data);
@@ -329,7 +329,7 @@ pub async fn log_in(node: &Node, client_id: &str, method: &str) -> Client {
 }
 
 /// Like `log_in`, for a login that may be refused.
-pub async fn try_log_in(node: &Node, client_id: &str, method: &str) -> ReasonCode {
+pub(crate) async fn try_log_in(node: &Node, client_id: &str, method: &str) -> ReasonCode {
     let scram = Scram::new(method, "carol", "pencil");
     let (mut client, data) = begin(node, client_id, &scram, method).await;
     client

@@ -1,7 +1,7 @@
 //! Authentication, authorization, users and tenants.
 
-pub mod authentication;
-pub mod http_auth;
+pub(crate) mod authentication;
+pub(crate) mod http_auth;
 mod http_authorization;
 mod jwt;
 mod logins;
@@ -11,5 +11,5 @@ mod permissions;
 mod sso;
 mod tenants;
 mod unverified_names;
-pub mod users;
+pub(crate) mod users;
 mod websocket_origins;

@@ -1,6 +1,6 @@
 //! The REST API, the console, backups and monitoring.
 
-pub mod backup;
-pub mod console;
-pub mod monitoring;
-pub mod rest;
+pub(crate) mod backup;
+pub(crate) mod console;
+pub(crate) mod monitoring;
+pub(crate) mod rest;

@@ -17,7 +17,7 @@ const CLIENTS: usize = 30;
 const HASTY: usize = 6;
 
 /// Connects, retrying while groups have no leader.
-pub async fn connect_soon(trio: &Trio, node: usize, options: &Options) -> Client {
+pub(crate) async fn connect_soon(trio: &Trio, node: usize, options: &Options) -> Client {
     wait::until_async(
         &format!("{} connects to node {node}", options.client_id()),
         SOON,

@@ -78,7 +78,7 @@ fn links(node: &Node) -> Vec<bool> {
 }
 
 /// Waits until each node has both links to both peers, with TLS.
-pub fn wait_links_encrypted(trio: &Trio) {
+pub(crate) fn wait_links_encrypted(trio: &Trio) {
     for node in &trio.nodes {
         wait::until("four links are encrypted", SOON, || {
             let is_encrypted = |(key, value): &(String, f64)| {

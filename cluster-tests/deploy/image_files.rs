@@ -75,7 +75,9 @@ async fn the_image_admits_only_its_users_unless_all_clients_are_allowed() {
 fn only_the_files_without_logins_accept_the_public_values_of_compose() {
     let compose = fs::read_to_string(repository().join("compose.yaml")).unwrap();
     let default = |name: &str| {
-        let line = compose.lines().find(|it| it.contains(&format!(" {name}: ")));
+        let line = compose
+            .lines()
+            .find(|it| it.contains(&format!(" {name}: ")));
         let (_, value) = line.unwrap().split_once(":-").unwrap();
         value.trim_end_matches('}')
     };
@@ -86,7 +88,12 @@ fn only_the_files_without_logins_accept_the_public_values_of_compose() {
         ("trial", secret, password, None),
         ("secure", own, own, None),
         ("secure", secret, own, Some("set TROUPEMQ_CLUSTER_SECRET")),
-        ("secure", own, password, Some("set TROUPEMQ_CONSOLE_PASSWORD")),
+        (
+            "secure",
+            own,
+            password,
+            Some("set TROUPEMQ_CONSOLE_PASSWORD"),
+        ),
         ("secure", own, "", Some("must not be empty")),
     ] {
         let mut command = Command::new(program());

@@ -104,7 +104,7 @@ fn data_of_a_newer_format_is_refused() {
     assert_refused(&node.refused(), &["newer", "999"]);
 }
 
-pub fn clustered(name: &str, port: u16) -> Config {
+pub(crate) fn clustered(name: &str, port: u16) -> Config {
     let cluster = ClusterConfig {
         node_name: name.to_owned(),
         port,

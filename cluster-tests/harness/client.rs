@@ -19,27 +19,27 @@ use troupemq_mqtt::packet::{
 use troupemq_mqtt::{Packet, ProtocolVersion, QoS, ReasonCode};
 
 use super::{QUIET, SOON, wait};
-pub use options::Options;
-pub use session::Session;
-pub use tap::{Seen, Tap};
+pub(crate) use options::Options;
+pub(crate) use session::Session;
+pub(crate) use tap::{Seen, Tap};
 
 /// Why nothing was received.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Gone {
+pub(crate) enum Gone {
     Timeout,
     Closed(String),
 }
 
 /// Why a connection attempt failed.
 #[derive(Debug, Clone)]
-pub enum ConnectError {
+pub(crate) enum ConnectError {
     /// The port is closed, or the socket was closed before a CONNACK arrived.
     Socket(String),
     /// The broker refused the CONNECT.
     Refused(Box<Connack>),
 }
 
-pub struct Client {
+pub(crate) struct Client {
     stream: TcpStream,
     buffer: BytesMut,
     pub version: ProtocolVersion,
@@ -59,7 +59,7 @@ pub struct Client {
 
 impl Client {
     /// Opens a socket without sending CONNECT.
-    pub async fn raw(address: SocketAddr, version: ProtocolVersion) -> Result<Self, Gone> {
+    pub(crate) async fn raw(address: SocketAddr, version: ProtocolVersion) -> Result<Self, Gone> {
         let connecting = TcpStream::connect(address);
         let stream = match tokio::time::timeout(SOON, connecting).await {
             Ok(Ok(stream)) => stream,
@@ -84,7 +84,7 @@ impl Client {
 
     /// Connects or panics.
     #[track_caller]
-    pub fn connect(address: SocketAddr, options: &Options) -> impl Future<Output = Self> {
+    pub(crate) fn connect(address: SocketAddr, options: &Options) -> impl Future<Output = Self> {
         let caller = std::panic::Location::caller();
         async move {
             match Self::try_connect(address, options).await {
@@ -98,7 +98,11 @@ impl Client {
     }
 
     /// Connects and subscribes to each filter with QoS 1, or panics.
-    pub async fn subscribed(address: SocketAddr, options: &Options, filters: &[&str]) -> Self {
+    pub(crate) async fn subscribed(
+        address: SocketAddr,
+        options: &Options,
+        filters: &[&str],
+    ) -> Self {
         let mut client = Self::connect(address, options).await;
         for filter in filters {
             let reason_code = client.subscribe(filter, QoS::AtLeastOnce).await;
@@ -111,7 +115,10 @@ impl Client {
         client
     }
 
-    pub async fn try_connect(address: SocketAddr, options: &Options) -> Result<Self, ConnectError> {
+    pub(crate) async fn try_connect(
+        address: SocketAddr,
+        options: &Options,
+    ) -> Result<Self, ConnectError> {
         Self::try_resume(address, options, Session::default())
             .await
             .map_err(|(error, _)| error)
@@ -120,7 +127,7 @@ impl Client {
     /// Connects with existing client-side session state. Unacknowledged packets are resent if the
     /// broker still has the session, and discarded otherwise. A failure returns the session.
     #[expect(clippy::result_large_err, reason = "the client is larger")]
-    pub async fn try_resume(
+    pub(crate) async fn try_resume(
         address: SocketAddr,
         options: &Options,
         session: Session,
@@ -165,22 +172,22 @@ impl Client {
     }
 
     /// Turns Nagle's algorithm on, as many client libraries leave it.
-    pub fn use_nagle(&self) {
+    pub(crate) fn use_nagle(&self) {
         self.stream.set_nodelay(false).expect("a socket");
     }
 
-    pub fn session_present(&self) -> bool {
+    pub(crate) fn session_present(&self) -> bool {
         self.connack
             .as_ref()
             .is_some_and(|connack| connack.session_present)
     }
 
     /// Drops the socket and keeps the client's side of the session.
-    pub fn into_session(self) -> Session {
+    pub(crate) fn into_session(self) -> Session {
         self.session
     }
 
-    pub async fn send(&mut self, packet: &Packet) -> Result<(), Gone> {
+    pub(crate) async fn send(&mut self, packet: &Packet) -> Result<(), Gone> {
         let mut bytes = BytesMut::new();
         codec::encode(packet, self.version, &mut bytes);
         if let Some(tap) = &self.tap {
@@ -189,7 +196,7 @@ impl Client {
         self.send_bytes(&bytes).await
     }
 
-    pub async fn send_bytes(&mut self, bytes: &[u8]) -> Result<(), Gone> {
+    pub(crate) async fn send_bytes(&mut self, bytes: &[u8]) -> Result<(), Gone> {
         for chunk in bytes.chunks(if self.byte_by_byte { 1 } else { usize::MAX }) {
             match tokio::time::timeout(self.patience, self.stream.write_all(chunk)).await {
                 Ok(Ok(())) => {}
@@ -204,7 +211,7 @@ impl Client {
     }
 
     /// Reads the next packet without responding to it.
-    pub async fn next_packet(&mut self, within: Duration) -> Result<Packet, Gone> {
+    pub(crate) async fn next_packet(&mut self, within: Duration) -> Result<Packet, Gone> {
         let deadline = Instant::now() + within;
         loop {
             let frame = codec::frame(&self.buffer, MAX_PACKET_SIZE)
@@ -237,12 +244,16 @@ impl Client {
     }
 
     /// Reads the next raw bytes.
-    pub async fn read_bytes(&mut self, within: Duration) -> Result<Vec<u8>, Gone> {
+    pub(crate) async fn read_bytes(&mut self, within: Duration) -> Result<Vec<u8>, Gone> {
         self.read_some(4096, within).await
     }
 
     /// Reads at most `at_most` raw bytes.
-    pub async fn read_some(&mut self, at_most: usize, within: Duration) -> Result<Vec<u8>, Gone> {
+    pub(crate) async fn read_some(
+        &mut self,
+        at_most: usize,
+        within: Duration,
+    ) -> Result<Vec<u8>, Gone> {
         let mut bytes = vec![0; at_most];
         match tokio::time::timeout(within, self.stream.read(&mut bytes)).await {
             Ok(Ok(0)) => Err(Gone::Closed("end of stream".to_owned())),
@@ -256,7 +267,7 @@ impl Client {
     }
 
     /// Receives one packet and responds as a normal client would.
-    pub async fn step(&mut self, within: Duration) -> Result<(), Gone> {
+    pub(crate) async fn step(&mut self, within: Duration) -> Result<(), Gone> {
         let packet = self.next_packet(within).await?;
         if let Packet::Disconnect(disconnect) = packet {
             self.disconnect = Some(*disconnect);
@@ -274,7 +285,7 @@ impl Client {
     }
 
     /// The next Application Message.
-    pub async fn try_message(&mut self, within: Duration) -> Result<Publish, Gone> {
+    pub(crate) async fn try_message(&mut self, within: Duration) -> Result<Publish, Gone> {
         let deadline = Instant::now() + within;
         loop {
             if let Some(message) = self.session.inbox.pop_front() {
@@ -287,7 +298,7 @@ impl Client {
 
     /// The next Application Message, or panics.
     #[track_caller]
-    pub fn message(&mut self) -> impl Future<Output = Publish> {
+    pub(crate) fn message(&mut self) -> impl Future<Output = Publish> {
         let caller = std::panic::Location::caller();
         async move {
             match self.try_message(self.patience).await {
@@ -302,7 +313,7 @@ impl Client {
 
     /// The payload of the next Application Message as text.
     #[track_caller]
-    pub fn text(&mut self) -> impl Future<Output = String> {
+    pub(crate) fn text(&mut self) -> impl Future<Output = String> {
         let message = self.message();
         async move { String::from_utf8_lossy(&message.await.payload).into_owned() }
     }
@@ -310,7 +321,7 @@ impl Client {
     /// The topic and the payload of the next Application Message, as `mosquitto_sub -v` prints
     /// them.
     #[track_caller]
-    pub fn line(&mut self) -> impl Future<Output = String> {
+    pub(crate) fn line(&mut self) -> impl Future<Output = String> {
         let message = self.message();
         async move {
             let message = message.await;
@@ -324,7 +335,7 @@ impl Client {
 
     /// Asserts that no message arrives for a short time.
     #[track_caller]
-    pub fn nothing(&mut self) -> impl Future<Output = ()> {
+    pub(crate) fn nothing(&mut self) -> impl Future<Output = ()> {
         let caller = std::panic::Location::caller();
         async move {
             let outcome = self.try_message(QUIET).await;
@@ -336,7 +347,7 @@ impl Client {
     }
 
     /// Waits until the broker closes the connection. Returns the Reason Code it sent first, if any.
-    pub async fn closed(&mut self) -> Option<ReasonCode> {
+    pub(crate) async fn closed(&mut self) -> Option<ReasonCode> {
         let deadline = Instant::now() + SOON;
         loop {
             match self
@@ -356,13 +367,17 @@ impl Client {
     }
 
     /// Subscribes and returns the Reason Code of the SUBACK.
-    pub async fn subscribe(&mut self, filter: &str, qos: QoS) -> ReasonCode {
+    pub(crate) async fn subscribe(&mut self, filter: &str, qos: QoS) -> ReasonCode {
         self.try_subscribe(filter, qos)
             .await
             .unwrap_or_else(|gone| panic!("no SUBACK for {filter}: {gone:?}"))
     }
 
-    pub async fn try_subscribe(&mut self, filter: &str, qos: QoS) -> Result<ReasonCode, Gone> {
+    pub(crate) async fn try_subscribe(
+        &mut self,
+        filter: &str,
+        qos: QoS,
+    ) -> Result<ReasonCode, Gone> {
         let options = SubscriptionOptions {
             qos,
             no_local: false,
@@ -374,7 +389,7 @@ impl Client {
 
     /// Subscribes with options and a Subscription Identifier. Returns the Reason Code of the
     /// SUBACK.
-    pub async fn subscribe_as(
+    pub(crate) async fn subscribe_as(
         &mut self,
         filter: &str,
         options: SubscriptionOptions,
@@ -408,7 +423,7 @@ impl Client {
         }
     }
 
-    pub async fn unsubscribe(&mut self, filter: &str) {
+    pub(crate) async fn unsubscribe(&mut self, filter: &str) {
         let packet_id = self.session.next_id();
         let packet = Unsubscribe {
             packet_id,
@@ -422,7 +437,7 @@ impl Client {
     }
 
     /// The SUBACK or UNSUBACK with that Packet Identifier.
-    pub async fn answer(&mut self, packet_id: PacketId) -> Result<Packet, Gone> {
+    pub(crate) async fn answer(&mut self, packet_id: PacketId) -> Result<Packet, Gone> {
         let deadline = Instant::now() + SOON;
         let is_it = |packet: &Packet| match packet {
             Packet::Suback(suback) => suback.packet_id == packet_id,
@@ -439,13 +454,18 @@ impl Client {
     }
 
     /// Publishes and, above QoS 0, waits for the acknowledgement.
-    pub async fn publish(&mut self, topic: &str, payload: &[u8], qos: QoS) -> ReasonCode {
+    pub(crate) async fn publish(&mut self, topic: &str, payload: &[u8], qos: QoS) -> ReasonCode {
         self.try_publish(publish(topic, payload, qos))
             .await
             .unwrap_or_else(|gone| panic!("{topic} is not acknowledged: {gone:?}"))
     }
 
-    pub async fn publish_retained(&mut self, topic: &str, payload: &[u8], qos: QoS) -> ReasonCode {
+    pub(crate) async fn publish_retained(
+        &mut self,
+        topic: &str,
+        payload: &[u8],
+        qos: QoS,
+    ) -> ReasonCode {
         let packet = Publish {
             retain: true,
             ..publish(topic, payload, qos)
@@ -455,7 +475,7 @@ impl Client {
             .unwrap_or_else(|gone| panic!("{topic} is not acknowledged: {gone:?}"))
     }
 
-    pub async fn try_publish(&mut self, packet: Publish) -> Result<ReasonCode, Gone> {
+    pub(crate) async fn try_publish(&mut self, packet: Publish) -> Result<ReasonCode, Gone> {
         let Some(id) = self.start_publish(packet).await? else {
             return Ok(ReasonCode::Success);
         };
@@ -463,7 +483,7 @@ impl Client {
     }
 
     /// Waits until the exchange of a PUBLISH is complete, and returns its Reason Code.
-    pub async fn acknowledgement(&mut self, id: PacketId) -> Result<ReasonCode, Gone> {
+    pub(crate) async fn acknowledgement(&mut self, id: PacketId) -> Result<ReasonCode, Gone> {
         let deadline = Instant::now() + self.patience;
         loop {
             if let Some(reason_code) = self.session.acknowledged.remove(&id) {
@@ -475,7 +495,7 @@ impl Client {
     }
 
     /// Publishes probes to the topic until one reaches the subscriber.
-    pub async fn reaches(&mut self, subscriber: &mut Self, topic: &str) {
+    pub(crate) async fn reaches(&mut self, subscriber: &mut Self, topic: &str) {
         wait::until_async(
             "the subscription is effective on another node",
             SOON,
@@ -495,7 +515,10 @@ impl Client {
 
     /// Sends a PUBLISH without waiting for the acknowledgement. Returns its Packet Identifier, if
     /// any.
-    pub async fn start_publish(&mut self, packet: Publish) -> Result<Option<PacketId>, Gone> {
+    pub(crate) async fn start_publish(
+        &mut self,
+        packet: Publish,
+    ) -> Result<Option<PacketId>, Gone> {
         let packet = self.session.start(packet);
         let id = packet.packet_id;
         self.send(&Packet::Publish(Box::new(packet))).await?;
@@ -503,7 +526,7 @@ impl Client {
     }
 
     /// PUBACK for a message received with `auto_ack` off.
-    pub async fn puback(&mut self, message: &Publish) {
+    pub(crate) async fn puback(&mut self, message: &Publish) {
         let id = message
             .packet_id
             .expect("a message with a Packet Identifier");
@@ -512,11 +535,11 @@ impl Client {
     }
 
     /// A ping round trip, after which the broker has read all earlier packets of this connection.
-    pub async fn ping(&mut self) {
+    pub(crate) async fn ping(&mut self) {
         self.try_ping().await.expect("PINGRESP");
     }
 
-    pub async fn try_ping(&mut self) -> Result<(), Gone> {
+    pub(crate) async fn try_ping(&mut self) -> Result<(), Gone> {
         self.session.pinged = false;
         self.send(&Packet::Pingreq).await?;
         let deadline = Instant::now() + SOON;
@@ -528,7 +551,7 @@ impl Client {
     }
 
     /// Sends DISCONNECT with a Reason Code, and waits for the broker to close the connection.
-    pub async fn disconnect_with(mut self, reason_code: ReasonCode) -> Session {
+    pub(crate) async fn disconnect_with(mut self, reason_code: ReasonCode) -> Session {
         let packet = Disconnect {
             reason_code,
             properties: DisconnectProperties::default(),
@@ -542,19 +565,19 @@ impl Client {
         self.session
     }
 
-    pub async fn disconnect(self) -> Session {
+    pub(crate) async fn disconnect(self) -> Session {
         self.disconnect_with(ReasonCode::Success).await
     }
 
     /// Ends the connection with a TCP reset.
-    pub fn reset(self) -> Session {
+    pub(crate) fn reset(self) -> Session {
         self.stream.set_zero_linger().expect("a socket");
         self.session
     }
 }
 
 /// A PUBLISH without properties.
-pub fn publish(topic: &str, payload: &[u8], qos: QoS) -> Publish {
+pub(crate) fn publish(topic: &str, payload: &[u8], qos: QoS) -> Publish {
     Publish {
         dup: false,
         qos,
@@ -567,7 +590,7 @@ pub fn publish(topic: &str, payload: &[u8], qos: QoS) -> Publish {
 }
 
 /// The value of a message's first user property of that name.
-pub fn user_property<'a>(message: &'a Publish, name: &str) -> Option<&'a str> {
+pub(crate) fn user_property<'a>(message: &'a Publish, name: &str) -> Option<&'a str> {
     message
         .properties
         .user_properties

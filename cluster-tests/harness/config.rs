@@ -4,17 +4,17 @@ use std::fmt::Write;
 use std::net::Ipv4Addr;
 
 /// The grace period that we ship. A node has it unless [`Config::mqtt`] sets another.
-pub const GRACE_PERIOD: &str = "<grace-period>300</grace-period>";
+pub(crate) const GRACE_PERIOD: &str = "<grace-period>300</grace-period>";
 /// Inside `<queued-messages>`, makes a stored queue full at `max-queue-size`.
-pub const NO_GRACE_PERIOD: &str = "<grace-period>0</grace-period>";
+pub(crate) const NO_GRACE_PERIOD: &str = "<grace-period>0</grace-period>";
 /// Inside `<mqtt>`, makes a shared subscription end with the session of its last member.
-pub const NO_MEMBER_WAIT: &str =
+pub(crate) const NO_MEMBER_WAIT: &str =
     "<shared-subscriptions><member-wait>0</member-wait></shared-subscriptions>";
 
 /// The settings that vary between tests. The defaults are loopback, WebSocket, HTTP, all add-on
 /// topics and [`GRACE_PERIOD`].
 #[derive(Debug, Clone)]
-pub struct Config {
+pub(crate) struct Config {
     /// 0 picks a free port, which the node prints when it is ready.
     pub mqtt_port: u16,
     pub websocket_port: u16,
@@ -44,14 +44,14 @@ pub struct Config {
 
 /// The contents of `config.xml` and, optionally, `declared-shared-subscriptions.xml`.
 #[derive(Debug, Clone)]
-pub struct Files {
+pub(crate) struct Files {
     pub config: String,
     pub declared: Option<String>,
 }
 
 /// Addresses for a cluster in which each node has its own.
 #[derive(Debug, Clone)]
-pub struct Hosts {
+pub(crate) struct Hosts {
     pub own: Ipv4Addr,
     /// In the order of [`ClusterConfig::all_ports`].
     pub all: Vec<Ipv4Addr>,
@@ -59,7 +59,7 @@ pub struct Hosts {
 
 /// `<cluster>` of a node.
 #[derive(Debug, Clone)]
-pub struct ClusterConfig {
+pub(crate) struct ClusterConfig {
     pub node_name: String,
     pub port: u16,
     /// Cluster ports of all nodes.
@@ -76,13 +76,13 @@ pub struct ClusterConfig {
 }
 
 /// The number of shards of a new cluster without a setting.
-pub const SHARDS: u16 = 1;
+pub(crate) const SHARDS: u16 = 1;
 /// The default up to release 0.5.0, and so the number in most fixtures. Each of three nodes leads
 /// one.
-pub const SEVERAL_SHARDS: u16 = 3;
+pub(crate) const SEVERAL_SHARDS: u16 = 3;
 
 /// Configures [`SEVERAL_SHARDS`], for a member of a cluster or a single node.
-pub fn several_shards(config: &mut Config) {
+pub(crate) fn several_shards(config: &mut Config) {
     if let Some(cluster) = &mut config.cluster {
         cluster.shards = SEVERAL_SHARDS;
     } else {
@@ -93,7 +93,7 @@ pub fn several_shards(config: &mut Config) {
 }
 
 /// The secret of clusters under test.
-pub const SECRET: &str = "only-for-tests-on-loopback";
+pub(crate) const SECRET: &str = "only-for-tests-on-loopback";
 
 impl Default for Config {
     fn default() -> Self {
@@ -118,13 +118,13 @@ impl Default for Config {
 
 impl Config {
     /// The address that the node listens on.
-    pub fn address(&self) -> Ipv4Addr {
+    pub(crate) fn address(&self) -> Ipv4Addr {
         self.hosts
             .as_ref()
             .map_or(Ipv4Addr::LOCALHOST, |hosts| hosts.own)
     }
 
-    pub fn xml(&self) -> String {
+    pub(crate) fn xml(&self) -> String {
         if let Some(files) = &self.files {
             return files.config.clone();
         }
@@ -184,7 +184,7 @@ impl Config {
     }
 
     /// The contents of `declared-shared-subscriptions.xml`, if there is one.
-    pub fn declared_xml(&self) -> Option<String> {
+    pub(crate) fn declared_xml(&self) -> Option<String> {
         if let Some(files) = &self.files {
             return files.declared.clone();
         }

@@ -8,10 +8,10 @@ use troupemq_mqtt::packet::Publish;
 use super::client::{Client, Gone, Options};
 use super::{SOON, wait};
 
-pub const FILTER: &str = "$client-events/#";
+pub(crate) const FILTER: &str = "$client-events/#";
 
 #[derive(Debug, Clone, PartialEq)]
-pub struct Event {
+pub(crate) struct Event {
     pub client_id: String,
     pub connected: bool,
     pub initiator: Option<String>,
@@ -20,7 +20,7 @@ pub struct Event {
 }
 
 impl Event {
-    pub fn of(message: &Publish) -> Self {
+    pub(crate) fn of(message: &Publish) -> Self {
         let json: serde_json::Value =
             serde_json::from_slice(&message.payload).expect("an event is JSON");
         let connected = match json["Event type"].as_str() {
@@ -41,7 +41,7 @@ impl Event {
     }
 
     /// The short form: `+`, `-INITIATOR` or `-INITIATOR/CODE`.
-    pub fn short(&self) -> String {
+    pub(crate) fn short(&self) -> String {
         match (&self.initiator, self.reason_code) {
             _ if self.connected => "+".to_owned(),
             (initiator, Some(code)) => format!("-{}/{code}", initiator.as_deref().unwrap_or("?")),
@@ -52,7 +52,7 @@ impl Event {
 
 /// Connects probe clients to each node until their events reach the subscriber. More events of the
 /// clients `probe-..` may follow.
-pub async fn effective(subscriber: &mut Client, nodes: &[SocketAddr]) {
+pub(crate) async fn effective(subscriber: &mut Client, nodes: &[SocketAddr]) {
     for (index, address) in nodes.iter().enumerate() {
         let id = format!("probe-{index}");
         wait::until_async("events of all nodes arrive", SOON, async || {
@@ -72,7 +72,7 @@ pub async fn effective(subscriber: &mut Client, nodes: &[SocketAddr]) {
 }
 
 /// The next `count` events of clients whose id starts with `prefix`, as `id:event` in short form.
-pub async fn expect(subscriber: &mut Client, prefix: &str, count: usize) -> Vec<String> {
+pub(crate) async fn expect(subscriber: &mut Client, prefix: &str, count: usize) -> Vec<String> {
     let mut events = Vec::new();
     while events.len() < count {
         let event = Event::of(&subscriber.message().await);
@@ -84,7 +84,7 @@ pub async fn expect(subscriber: &mut Client, prefix: &str, count: usize) -> Vec<
 }
 
 /// Collects events of clients whose id starts with `prefix`, until none arrives for `silence`.
-pub async fn rest(subscriber: &mut Client, prefix: &str, silence: Duration) -> Vec<String> {
+pub(crate) async fn rest(subscriber: &mut Client, prefix: &str, silence: Duration) -> Vec<String> {
     let mut events = Vec::new();
     loop {
         match subscriber.try_message(silence).await {

@@ -10,13 +10,13 @@ use super::skipped::leave_out;
 use super::{SOON, wait};
 
 /// The threads run again when this is dropped.
-pub struct FrozenArbiters {
+pub(crate) struct FrozenArbiters {
     group: PathBuf,
 }
 
 impl FrozenArbiters {
     /// If this machine cannot freeze threads, records the test as skipped and returns `None`.
-    pub fn of(node: &Node) -> Option<Self> {
+    pub(crate) fn of(node: &Node) -> Option<Self> {
         Self::freeze(node)
             .inspect_err(|error| leave_out(&format!("cannot create a freezer cgroup: {error}")))
             .ok()

@@ -5,18 +5,18 @@
 use super::config::SEVERAL_SHARDS;
 
 /// The shard of a key among [`SEVERAL_SHARDS`].
-pub fn shard_of(key: &str) -> u16 {
+pub(crate) fn shard_of(key: &str) -> u16 {
     shard_among(key, SEVERAL_SHARDS)
 }
 
 /// The shard of a client id, a retained topic or a shared subscription.
-pub fn shard_among(key: &str, shards: u16) -> u16 {
+pub(crate) fn shard_among(key: &str, shards: u16) -> u16 {
     let hash = fnv_1a(key);
     ((hash ^ (hash >> 32)) % u64::from(shards)) as u16
 }
 
 /// In a hashed shared subscription, the member with the highest score gets the messages of a key.
-pub fn member_score(key: &str, client_id: &str) -> u64 {
+pub(crate) fn member_score(key: &str, client_id: &str) -> u64 {
     split_mix(split_mix(fnv_1a(key)).wrapping_add(split_mix(fnv_1a(client_id))))
 }
 

@@ -8,12 +8,12 @@ use std::time::Duration;
 const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The status code and body of a GET, or `None` if the server does not respond.
-pub fn get(address: SocketAddr, path: &str) -> Option<(u16, String)> {
+pub(crate) fn get(address: SocketAddr, path: &str) -> Option<(u16, String)> {
     get_as(address, path, "*/*")
 }
 
 /// Like `get`, with an Accept header.
-pub fn get_as(address: SocketAddr, path: &str, accept: &str) -> Option<(u16, String)> {
+pub(crate) fn get_as(address: SocketAddr, path: &str, accept: &str) -> Option<(u16, String)> {
     let mut stream = TcpStream::connect_timeout(&address, TIMEOUT).ok()?;
     stream.set_read_timeout(Some(TIMEOUT)).ok()?;
     stream.set_write_timeout(Some(TIMEOUT)).ok()?;
@@ -52,7 +52,7 @@ fn unchunk(mut body: &str) -> String {
 }
 
 /// Parses a metrics page into samples, keyed by name with labels.
-pub fn samples(page: &str) -> HashMap<String, f64> {
+pub(crate) fn samples(page: &str) -> HashMap<String, f64> {
     page.lines()
         .filter(|line| !line.starts_with('#'))
         .filter_map(|line| {

@@ -6,10 +6,10 @@ use troupemq_mqtt::{Packet, QoS, ReasonCode};
 use super::client::Client;
 use super::node::Node;
 
-pub const DELIVERY_COUNT: &str = "troupemq-delivery-count";
+pub(crate) const DELIVERY_COUNT: &str = "troupemq-delivery-count";
 
 /// Answers a message that was received with `auto_ack` off with Payload format invalid (153).
-pub async fn refuse(client: &mut Client, message: &Publish, reason_string: Option<&str>) {
+pub(crate) async fn refuse(client: &mut Client, message: &Publish, reason_string: Option<&str>) {
     let packet_id = message.packet_id.expect("a Packet Identifier");
     let ack = PublishAck {
         reason_string: reason_string.map(Into::into),
@@ -24,7 +24,7 @@ pub async fn refuse(client: &mut Client, message: &Publish, reason_string: Optio
 }
 
 /// The backlog of a declared shared subscription, if the node reports it.
-pub fn backlog(node: &Node, subscription: &str) -> Option<u64> {
+pub(crate) fn backlog(node: &Node, subscription: &str) -> Option<u64> {
     let name =
         format!("troupemq_shared_subscription_backlog_messages{{subscription=\"{subscription}\"}}");
     node.metrics().get(&name).map(|messages| *messages as u64)

@@ -10,7 +10,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde_json::{Value, json};
 
 /// The Unix time `seconds` from now.
-pub fn in_s(seconds: i64) -> i64 {
+pub(crate) fn in_s(seconds: i64) -> i64 {
     let now = SystemTime::now()
         .duration_since(UNIX_EPOCH)
         .unwrap_or(Duration::ZERO);
@@ -18,7 +18,7 @@ pub fn in_s(seconds: i64) -> i64 {
 }
 
 /// A token signed with HS256.
-pub fn hs256(secret: &str, claims: &Value) -> String {
+pub(crate) fn hs256(secret: &str, claims: &Value) -> String {
     let key = hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes());
     compact(&json!({"alg": "HS256", "typ": "JWT"}), claims, |text| {
         hmac::sign(&key, text).as_ref().to_vec()
@@ -26,25 +26,25 @@ pub fn hs256(secret: &str, claims: &Value) -> String {
 }
 
 /// Signs tokens with its own ES256 key.
-pub struct Issuer {
+pub(crate) struct Issuer {
     pair: EcdsaKeyPair,
     kid: &'static str,
 }
 
 impl Issuer {
-    pub fn new(kid: &'static str) -> Self {
+    pub(crate) fn new(kid: &'static str) -> Self {
         let pair = EcdsaKeyPair::generate(&ECDSA_P256_SHA256_FIXED_SIGNING).expect("a key");
         Self { pair, kid }
     }
 
     /// The public key as a JWK.
-    pub fn jwk(&self) -> Value {
+    pub(crate) fn jwk(&self) -> Value {
         let (x, y) = self.pair.public_key().as_ref()[1..].split_at(32);
         let [x, y] = [x, y].map(|part| URL_SAFE_NO_PAD.encode(part));
         json!({"kty": "EC", "crv": "P-256", "use": "sig", "kid": self.kid, "x": x, "y": y})
     }
 
-    pub fn token(&self, claims: &Value) -> String {
+    pub(crate) fn token(&self, claims: &Value) -> String {
         compact(&json!({"alg": "ES256", "kid": self.kid}), claims, |text| {
             self.pair
                 .sign(&SystemRandom::new(), text)

@@ -14,10 +14,10 @@ use crate::harness::node::Node;
 use crate::harness::{SOON, wait};
 
 /// The protocol versions that most cases run with.
-pub const BOTH: [ProtocolVersion; 2] = [ProtocolVersion::V5, ProtocolVersion::V3_1_1];
+pub(crate) const BOTH: [ProtocolVersion; 2] = [ProtocolVersion::V5, ProtocolVersion::V3_1_1];
 
 /// A node with these elements inside `<mqtt>`.
-pub fn node_with(mqtt: &str) -> Node {
+pub(crate) fn node_with(mqtt: &str) -> Node {
     Node::ready(Config {
         mqtt: mqtt.to_owned(),
         ..Config::default()
@@ -25,47 +25,47 @@ pub fn node_with(mqtt: &str) -> Node {
 }
 
 /// `<queued-messages>` with the given queue size.
-pub fn queue_of(size: usize) -> String {
+pub(crate) fn queue_of(size: usize) -> String {
     format!("<queued-messages><max-queue-size>{size}</max-queue-size></queued-messages>")
 }
 
 /// Like [`queue_of`], but a stored queue is full at that size.
-pub fn queue_full_at(size: usize) -> String {
+pub(crate) fn queue_full_at(size: usize) -> String {
     format!(
         "<queued-messages><max-queue-size>{size}</max-queue-size>{NO_GRACE_PERIOD}</queued-messages>"
     )
 }
 
 /// A client id that includes the protocol version.
-pub fn id(prefix: &str, version: ProtocolVersion) -> String {
+pub(crate) fn id(prefix: &str, version: ProtocolVersion) -> String {
     format!("{prefix}-{version:?}")
 }
 
 /// A session that outlives its connection, in either version.
-pub fn persistent(prefix: &str, version: ProtocolVersion) -> Options {
+pub(crate) fn persistent(prefix: &str, version: ProtocolVersion) -> Options {
     Options::of(version, &id(prefix, version)).persistent()
 }
 
-pub async fn publisher(address: SocketAddr) -> Client {
+pub(crate) async fn publisher(address: SocketAddr) -> Client {
     Client::connect(address, &Options::v5("publisher")).await
 }
 
 /// A client that has subscribed to a filter with QoS 2.
-pub async fn subscriber(address: SocketAddr, options: &Options, filter: &str) -> Client {
+pub(crate) async fn subscriber(address: SocketAddr, options: &Options, filter: &str) -> Client {
     let mut client = Client::connect(address, options).await;
     client.subscribe(filter, QoS::ExactlyOnce).await;
     client
 }
 
 /// A PUBLISH that expires.
-pub fn expiring(topic: &str, payload: &[u8], qos: QoS, seconds: u32) -> Publish {
+pub(crate) fn expiring(topic: &str, payload: &[u8], qos: QoS, seconds: u32) -> Publish {
     let mut packet = publish(topic, payload, qos);
     packet.properties.message_expiry_interval = Some(seconds);
     packet
 }
 
 /// Subscribes with an optional Subscription Identifier, and returns the Reason Code.
-pub async fn subscribe_as(
+pub(crate) async fn subscribe_as(
     client: &mut Client,
     filter: &str,
     qos: QoS,
@@ -99,7 +99,7 @@ pub async fn subscribe_as(
 }
 
 /// The next messages as text.
-pub async fn texts(client: &mut Client, count: usize) -> Vec<String> {
+pub(crate) async fn texts(client: &mut Client, count: usize) -> Vec<String> {
     let mut texts = Vec::new();
     for _ in 0..count {
         texts.push(client.text().await);
@@ -109,7 +109,7 @@ pub async fn texts(client: &mut Client, count: usize) -> Vec<String> {
 
 /// Publishes a marker and returns the messages received before it. Messages on one topic keep their
 /// order, so no earlier one can follow.
-pub async fn before_marker(
+pub(crate) async fn before_marker(
     publisher: &mut Client,
     subscriber: &mut Client,
     topic: &str,
@@ -128,7 +128,7 @@ pub async fn before_marker(
 }
 
 /// Sends a PUBREC, PUBREL or PUBCOMP.
-pub async fn send_ack(client: &mut Client, packet: fn(PublishAck) -> Packet, id: u16) {
+pub(crate) async fn send_ack(client: &mut Client, packet: fn(PublishAck) -> Packet, id: u16) {
     let id = std::num::NonZeroU16::new(id).expect("a Packet Identifier");
     client
         .send(&packet(PublishAck::new(id, ReasonCode::Success)))
@@ -137,13 +137,13 @@ pub async fn send_ack(client: &mut Client, packet: fn(PublishAck) -> Packet, id:
 }
 
 /// Uses message expiry to detect when the broker's clock has passed a given time.
-pub struct BrokerClock {
+pub(crate) struct BrokerClock {
     publisher: Client,
     watcher: Client,
 }
 
 impl BrokerClock {
-    pub async fn new(address: SocketAddr) -> Self {
+    pub(crate) async fn new(address: SocketAddr) -> Self {
         let mut sleeper =
             Client::connect(address, &Options::v5("clock sleeper").persistent()).await;
         sleeper.subscribe("clock", QoS::AtLeastOnce).await;
@@ -157,7 +157,7 @@ impl BrokerClock {
     }
 
     /// Returns once a message published now with this Message Expiry Interval has expired.
-    pub async fn pass(&mut self, seconds: u32) {
+    pub(crate) async fn pass(&mut self, seconds: u32) {
         let packet = expiring("clock", b"", QoS::AtLeastOnce, seconds);
         self.publisher
             .try_publish(packet)
@@ -169,7 +169,7 @@ impl BrokerClock {
 
 /// Waits until a metric satisfies a condition.
 #[track_caller]
-pub fn wait_metric(node: &Node, name: &str, what: impl Fn(f64) -> bool) {
+pub(crate) fn wait_metric(node: &Node, name: &str, what: impl Fn(f64) -> bool) {
     let mut last = 0.0;
     let deadline = std::time::Instant::now() + SOON;
     while std::time::Instant::now() < deadline {
@@ -182,17 +182,17 @@ pub fn wait_metric(node: &Node, name: &str, what: impl Fn(f64) -> bool) {
     panic!("{name} stays at {last}");
 }
 
-pub const BYTES_READ: &str = "com_hivemq_networking_bytes_read_total";
-pub const CONNECTIONS: &str = "com_hivemq_networking_connections_current";
-pub const SESSIONS: &str = "com_hivemq_sessions_overall_current";
-pub const SUBSCRIPTIONS: &str = "com_hivemq_subscriptions_overall_current";
-pub const QUEUED: &str = "com_hivemq_messages_queued_count";
-pub const RETAINED: &str = "com_hivemq_messages_retained_current";
-pub const DROPPED: &str = "com_hivemq_messages_dropped_count";
-pub const MEMORY: &str = "process_resident_memory_bytes";
+pub(crate) const BYTES_READ: &str = "com_hivemq_networking_bytes_read_total";
+pub(crate) const CONNECTIONS: &str = "com_hivemq_networking_connections_current";
+pub(crate) const SESSIONS: &str = "com_hivemq_sessions_overall_current";
+pub(crate) const SUBSCRIPTIONS: &str = "com_hivemq_subscriptions_overall_current";
+pub(crate) const QUEUED: &str = "com_hivemq_messages_queued_count";
+pub(crate) const RETAINED: &str = "com_hivemq_messages_retained_current";
+pub(crate) const DROPPED: &str = "com_hivemq_messages_dropped_count";
+pub(crate) const MEMORY: &str = "process_resident_memory_bytes";
 
 /// Resident memory of a node, MiB.
-pub fn memory_mib(node: &Node) -> u64 {
+pub(crate) fn memory_mib(node: &Node) -> u64 {
     wait::until("the node tells its memory", SOON, || {
         let bytes = node.metric(MEMORY);
         (bytes > 0.0).then_some(bytes as u64 / (1024 * 1024))
@@ -200,7 +200,7 @@ pub fn memory_mib(node: &Node) -> u64 {
 }
 
 /// Waits until the line `ready` of `cluster status` names a refused link, with this reason.
-pub fn wait_refusal(node: &Node, reason: &str) {
+pub(crate) fn wait_refusal(node: &Node, reason: &str) {
     wait::until(
         &format!("{} is not ready: {reason}", node.name),
         SOON,

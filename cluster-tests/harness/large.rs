@@ -13,11 +13,11 @@ use super::client::{Client, Options, publish};
 use super::hashes::shard_of;
 use super::node::Node;
 
-pub const MIB: usize = 1024 * 1024;
+pub(crate) const MIB: usize = 1024 * 1024;
 /// Timeout for a message of hundreds of megabytes, with a dev build on a busy machine.
-pub const LONG: Duration = Duration::from_secs(120);
+pub(crate) const LONG: Duration = Duration::from_secs(120);
 /// The longest round trip allowed for the bystander: 100 times its usual time on an idle machine.
-pub const STALL_MAX: Duration = Duration::from_secs(10);
+pub(crate) const STALL_MAX: Duration = Duration::from_secs(10);
 
 /// The most copies of a message that a node may hold at once, such as the incoming packet, the
 /// stored payload and an outgoing packet.
@@ -26,7 +26,7 @@ const COPIES_MAX: usize = 4;
 const BESIDES_BYTES: usize = 256 * MIB;
 
 /// Asserts that the node's peak memory stayed within a few times the payload size.
-pub fn assert_bounded(node: &mut Node, payload: &Bytes) {
+pub(crate) fn assert_bounded(node: &mut Node, payload: &Bytes) {
     let (peak, now) = node.memory_bytes();
     eprintln!(
         "memory: {} MiB at most, {} MiB now, for a payload of {} MiB",
@@ -45,7 +45,7 @@ pub fn assert_bounded(node: &mut Node, payload: &Bytes) {
 ///
 /// Encoding each word takes seconds in an unoptimised build. This repeats one block, and rewrites
 /// only the bytes that change.
-pub fn payload(bytes: usize) -> Bytes {
+pub(crate) fn payload(bytes: usize) -> Bytes {
     let mut block: Vec<u8> = (0..256).flat_map(u64::to_le_bytes).collect();
     let block = block.as_mut_slice();
     let mut payload = Vec::with_capacity(bytes + block.len());
@@ -73,20 +73,20 @@ fn each_word_of_a_payload_is_its_index() {
 
 /// The payload of the largest legal packet: a Remaining Length of 268,435,455 bytes, minus the
 /// topic, the Packet Identifier (if any) and the property length.
-pub fn largest(topic: &str, qos: QoS) -> Bytes {
+pub(crate) fn largest(topic: &str, qos: QoS) -> Bytes {
     let packet_id = if qos == QoS::AtMostOnce { 0 } else { 2 };
     payload(268_435_455 - 2 - topic.len() - packet_id - 1)
 }
 
 /// Connects a client with timeouts long enough for large messages.
-pub async fn connect(address: SocketAddr, options: &Options) -> Client {
+pub(crate) async fn connect(address: SocketAddr, options: &Options) -> Client {
     let mut client = Client::connect(address, options).await;
     client.patience = LONG;
     client
 }
 
 /// Publishes without copying the payload, and pings until it is acknowledged.
-pub async fn publish_large(
+pub(crate) async fn publish_large(
     client: &mut Client,
     topic: &str,
     payload: &Bytes,
@@ -118,7 +118,11 @@ pub async fn publish_large(
 
 /// Receives the next message and compares it.
 #[track_caller]
-pub fn expect(client: &mut Client, topic: &str, payload: &Bytes) -> impl Future<Output = ()> {
+pub(crate) fn expect(
+    client: &mut Client,
+    topic: &str,
+    payload: &Bytes,
+) -> impl Future<Output = ()> {
     let message = client.message();
     async move {
         let message = message.await;
@@ -135,14 +139,14 @@ pub fn expect(client: &mut Client, topic: &str, payload: &Bytes) -> impl Future<
 
 /// A client with a short Keep Alive that keeps publishing to itself, both live and through a
 /// replicated queue.
-pub struct Bystander {
+pub(crate) struct Bystander {
     stop: oneshot::Sender<()>,
     task: JoinHandle<(Client, Duration, u32)>,
 }
 
 impl Bystander {
     /// Starts a bystander whose session is in the same shard as that of `other`.
-    pub async fn beside(address: SocketAddr, other: &str) -> Self {
+    pub(crate) async fn beside(address: SocketAddr, other: &str) -> Self {
         let shard = |name: &str| shard_of(name);
         let mut names = (0..).map(|number| format!("bystander-{number}"));
         let name = names
@@ -151,7 +155,7 @@ impl Bystander {
         Self::start(address, &name).await
     }
 
-    pub async fn start(address: SocketAddr, name: &str) -> Self {
+    pub(crate) async fn start(address: SocketAddr, name: &str) -> Self {
         // After a kill, an earlier bystander's session may hold a message whose PUBACK was not
         // stored yet.
         let mut client = Client::connect(
@@ -189,7 +193,7 @@ impl Bystander {
     }
 
     /// Stops the bystander and asserts that it was never stalled.
-    pub async fn was_served(self) {
+    pub(crate) async fn was_served(self) {
         _ = self.stop.send(());
         let (mut client, longest, trips) = self.task.await.expect("a bystander that is served");
         eprintln!("a bystander made {trips} round trips, the longest of {longest:?}");

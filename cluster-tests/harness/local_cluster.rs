@@ -16,21 +16,21 @@ use crate::harness::{SOON, http, ports, program, repository, wait};
 
 /// The MQTT, WebSocket, HTTP, cluster and REST API ports that `config/cluster` gives the three
 /// nodes.
-pub const PORTS: [[u16; 3]; 5] = [
+pub(crate) const PORTS: [[u16; 3]; 5] = [
     [1883, 1884, 1885],
     [8000, 8001, 8002],
     [8080, 8081, 8082],
     [7001, 7002, 7003],
     [8888, 8889, 8890],
 ];
-pub const MQTT: [u16; 3] = PORTS[0];
+pub(crate) const MQTT: [u16; 3] = PORTS[0];
 const HTTP: [u16; 3] = PORTS[2];
 const START: Duration = Duration::from_secs(60);
 /// The number of Raft groups: the shards and `meta`.
 const GROUPS: usize = SHARDS as usize + 1;
 
 /// `make cluster`, running in a temporary directory on free ports.
-pub struct Cluster {
+pub(crate) struct Cluster {
     folder: tempfile::TempDir,
     /// The free port that replaces each documented one.
     pub ports: HashMap<u16, u16>,
@@ -38,7 +38,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    pub fn start() -> Self {
+    pub(crate) fn start() -> Self {
         let folder = tempfile::Builder::new()
             .prefix("local-cluster-")
             .tempdir()
@@ -83,12 +83,12 @@ impl Cluster {
         }
     }
 
-    pub fn path(&self) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         self.folder.path()
     }
 
     /// A shell that runs `script` against this cluster, and stops at the first failure.
-    pub fn shell(&self, script: &str) -> Command {
+    pub(crate) fn shell(&self, script: &str) -> Command {
         let script = with_ports(script, &self.ports);
         let mut shell = Command::new("bash");
         shell
@@ -106,7 +106,7 @@ impl Cluster {
         (status == 200).then(|| http::samples(&page))
     }
 
-    pub fn wait_ready(&self, nodes: &[usize]) {
+    pub(crate) fn wait_ready(&self, nodes: &[usize]) {
         wait::until("the addresses are printed", START, || {
             self.log().contains("Ctrl-C stops").then_some(())
         });
@@ -124,7 +124,7 @@ impl Cluster {
 
     /// Moves all leadership to the first node. It leads after bootstrap, but a busy machine can
     /// cause elections.
-    pub fn lead(&self, name: &str) {
+    pub(crate) fn lead(&self, name: &str) {
         wait::until("the first node leads all groups", SOON, || {
             if by_group(&self.samples(0)?, "is_leader")
                 .iter()
@@ -149,7 +149,7 @@ impl Cluster {
     }
 
     /// Waits until the cluster has `count` subscriptions in total.
-    pub fn wait_subscriptions(&self, count: usize) {
+    pub(crate) fn wait_subscriptions(&self, count: usize) {
         wait::until(&format!("{count} subscriptions"), SOON, || {
             let of = |index| {
                 self.samples(index)?
@@ -161,7 +161,7 @@ impl Cluster {
         });
     }
 
-    pub fn log(&self) -> String {
+    pub(crate) fn log(&self) -> String {
         fs::read_to_string(self.path().join("make.log")).unwrap_or_default()
     }
 }
@@ -184,7 +184,7 @@ impl Drop for Cluster {
 }
 
 /// Replaces each number in `text` that is a key of `ports`.
-pub fn with_ports(text: &str, ports: &HashMap<u16, u16>) -> String {
+pub(crate) fn with_ports(text: &str, ports: &HashMap<u16, u16>) -> String {
     let mut made = String::new();
     for part in text.split_inclusive(|c: char| !c.is_ascii_digit()) {
         let number = part.trim_end_matches(|c: char| !c.is_ascii_digit());

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::{fs, io, process};
 
-pub const MIB: u64 = 1024 * 1024;
+pub(crate) const MIB: u64 = 1024 * 1024;
 
 /// The names that differ between the versions of cgroups.
 struct Version {
@@ -35,7 +35,7 @@ static V2: Version = Version {
 };
 
 /// The cgroup of one node, through all its starts. Drop it after the process has ended.
-pub struct MemoryLimit {
+pub(crate) struct MemoryLimit {
     group: PathBuf,
     version: &'static Version,
 }
@@ -68,7 +68,7 @@ impl MemoryLimit {
 
     /// Takes this much of the group's memory, until the result is dropped.
     #[cfg(target_os = "linux")]
-    pub fn occupy(&self, bytes: u64) -> fs::File {
+    pub(crate) fn occupy(&self, bytes: u64) -> fs::File {
         use rustix::fs::{MemfdFlags, memfd_create};
 
         let file = fs::File::from(memfd_create("ballast", MemfdFlags::CLOEXEC).unwrap());
@@ -84,12 +84,12 @@ impl MemoryLimit {
     }
 
     /// How many processes the kernel has killed at the limit.
-    pub fn oom_kills(&self) -> u64 {
+    pub(crate) fn oom_kills(&self) -> u64 {
         self.figure(self.version.events, "oom_kill")
     }
 
     /// The group's heap and stacks, without its file cache and kernel memory.
-    pub fn anonymous_bytes(&self) -> u64 {
+    pub(crate) fn anonymous_bytes(&self) -> u64 {
         self.figure("memory.stat", self.version.anonymous)
     }
 

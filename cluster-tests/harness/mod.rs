@@ -1,42 +1,42 @@
 //! The test harness: broker processes, their configuration, an MQTT client, and waiting for
 //! conditions.
 
-pub mod client;
-pub mod config;
-pub mod events;
-pub mod evidence;
-pub mod frozen_arbiters;
-pub mod hashes;
-pub mod http;
-pub mod jobs;
-pub mod jwt;
-pub mod kit;
-pub mod large;
-pub mod local_cluster;
-pub mod memory_limit;
-pub mod node;
-pub mod permit;
-pub mod ports;
-pub mod rbac;
-pub mod records;
-pub mod roamer;
-pub mod script;
-pub mod skipped;
-pub mod spread;
-pub mod trio;
-pub mod wait;
-pub mod wire;
+pub(crate) mod client;
+pub(crate) mod config;
+pub(crate) mod events;
+pub(crate) mod evidence;
+pub(crate) mod frozen_arbiters;
+pub(crate) mod hashes;
+pub(crate) mod http;
+pub(crate) mod jobs;
+pub(crate) mod jwt;
+pub(crate) mod kit;
+pub(crate) mod large;
+pub(crate) mod local_cluster;
+pub(crate) mod memory_limit;
+pub(crate) mod node;
+pub(crate) mod permit;
+pub(crate) mod ports;
+pub(crate) mod rbac;
+pub(crate) mod records;
+pub(crate) mod roamer;
+pub(crate) mod script;
+pub(crate) mod skipped;
+pub(crate) mod spread;
+pub(crate) mod trio;
+pub(crate) mod wait;
+pub(crate) mod wire;
 
 use std::path::PathBuf;
 use std::time::Duration;
 
 /// The default timeout for expected events. It is long because other tests share the CPU.
-pub const SOON: Duration = Duration::from_secs(20);
+pub(crate) const SOON: Duration = Duration::from_secs(20);
 /// How long a test waits to conclude that nothing arrives.
-pub const QUIET: Duration = Duration::from_millis(400);
+pub(crate) const QUIET: Duration = Duration::from_millis(400);
 
 /// The repository root.
-pub fn repository() -> PathBuf {
+pub(crate) fn repository() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR"))
         .parent()
         .expect("the package lies in the repository")
@@ -44,7 +44,7 @@ pub fn repository() -> PathBuf {
 }
 
 /// The program under test: `TROUPEMQ_BIN`, or the dev build.
-pub fn program() -> PathBuf {
+pub(crate) fn program() -> PathBuf {
     let path = std::env::var_os("TROUPEMQ_BIN")
         .map_or_else(|| repository().join("target/debug/troupemq"), PathBuf::from);
     assert!(

@@ -28,7 +28,7 @@ const LOG_LINES_SHOWN: usize = 150;
 
 /// The listen addresses of a ready node.
 #[derive(Debug, Clone, Copy)]
-pub struct Addresses {
+pub(crate) struct Addresses {
     pub mqtt: SocketAddr,
     pub websocket: SocketAddr,
     pub http: SocketAddr,
@@ -36,12 +36,12 @@ pub struct Addresses {
 
 /// The result of a start that was expected to fail.
 #[derive(Debug)]
-pub struct Refusal {
+pub(crate) struct Refusal {
     pub status: ExitStatus,
     pub stderr: String,
 }
 
-pub struct Node {
+pub(crate) struct Node {
     pub name: String,
     pub config: Config,
     /// Overrides the program under test.
@@ -66,7 +66,7 @@ pub struct Node {
 
 impl Node {
     /// Creates a node with its own directory, without starting it.
-    pub fn new(config: Config) -> Self {
+    pub(crate) fn new(config: Config) -> Self {
         let directory = tempfile::Builder::new()
             .prefix("troupemq-")
             .tempdir()
@@ -78,7 +78,7 @@ impl Node {
     }
 
     /// Creates a node in a directory that the caller owns.
-    pub fn within(home: &Path, name: &str, config: Config) -> Self {
+    pub(crate) fn within(home: &Path, name: &str, config: Config) -> Self {
         fs::create_dir_all(home).expect("a directory for the node");
         Self {
             name: name.to_owned(),
@@ -98,7 +98,7 @@ impl Node {
     }
 
     /// A single node, started and ready.
-    pub fn ready(config: Config) -> Self {
+    pub(crate) fn ready(config: Config) -> Self {
         let mut node = Self::new(config);
         node.start();
         node
@@ -107,7 +107,7 @@ impl Node {
     /// Puts all later starts under a memory limit that the kernel enforces. If this machine cannot
     /// do that, records the test as skipped and returns false.
     #[must_use]
-    pub fn limit_memory(&mut self, bytes: u64) -> bool {
+    pub(crate) fn limit_memory(&mut self, bytes: u64) -> bool {
         assert!(self.memory_limit.is_none());
         match MemoryLimit::new(bytes) {
             Ok(limit) => {
@@ -120,13 +120,13 @@ impl Node {
     }
 
     /// The cgroup that `limit_memory` created.
-    pub fn memory_limit(&self) -> &MemoryLimit {
+    pub(crate) fn memory_limit(&self) -> &MemoryLimit {
         self.memory_limit.as_ref().expect("a memory limit")
     }
 
     /// Starts the process and waits until the node is ready. Tries again if another process has
     /// taken a port.
-    pub fn start(&mut self) {
+    pub(crate) fn start(&mut self) {
         for _ in 0..BIND_TRIES {
             self.launch();
             match wait::until(&format!("{} is ready", self.name), START, || {
@@ -146,7 +146,7 @@ impl Node {
     }
 
     /// Starts the process and does not wait.
-    pub fn launch(&mut self) {
+    pub(crate) fn launch(&mut self) {
         assert!(self.process.is_none(), "{} runs already", self.name);
         self.starts += 1;
         self.addresses = None;
@@ -170,7 +170,7 @@ impl Node {
     }
 
     /// Starts a process that is expected to fail at startup, and returns the result.
-    pub fn refused(&mut self) -> Refusal {
+    pub(crate) fn refused(&mut self) -> Refusal {
         self.launch();
         let what = format!("{} refuses its start", self.name);
         let status = wait::until(&what, START, || {
@@ -184,7 +184,7 @@ impl Node {
     }
 
     /// Waits until the node is ready after `launch`.
-    pub fn wait_ready(&mut self) {
+    pub(crate) fn wait_ready(&mut self) {
         let addresses = wait::until(&format!("{} is ready", self.name), START, || {
             self.announced_or_ended()
         });
@@ -230,7 +230,7 @@ impl Node {
     }
 
     /// Runs `troupemq config check` on the node's configuration.
-    pub fn config_check(&self) -> Finished {
+    pub(crate) fn config_check(&self) -> Finished {
         let mut command = Command::new(program());
         command.envs(self.env.iter().map(|(name, value)| (name, value)));
         run(
@@ -242,7 +242,7 @@ impl Node {
     }
 
     /// Runs `troupemq cluster` with these arguments for this node.
-    pub fn admin(&self, arguments: &[&str]) -> Finished {
+    pub(crate) fn admin(&self, arguments: &[&str]) -> Finished {
         run(
             Command::new(program())
                 .arg("cluster")
@@ -254,34 +254,34 @@ impl Node {
     }
 
     /// The output of `troupemq cluster status --json`, or `None` if the node does not respond.
-    pub fn status(&self) -> Option<serde_json::Value> {
+    pub(crate) fn status(&self) -> Option<serde_json::Value> {
         serde_json::from_str(&self.admin(&["status", "--json"]).stdout).ok()
     }
 
     /// The data directory.
-    pub fn data(&self) -> PathBuf {
+    pub(crate) fn data(&self) -> PathBuf {
         self.home.join("data")
     }
 
     /// The token that the node keeps if its REST API has no users and MQTT needs a login.
-    pub fn api_token(&self) -> Option<String> {
+    pub(crate) fn api_token(&self) -> Option<String> {
         let token = fs::read_to_string(self.data().join("api-token")).ok()?;
         Some(token.trim().to_owned())
     }
 
-    pub fn addresses(&self) -> Addresses {
+    pub(crate) fn addresses(&self) -> Addresses {
         self.addresses
             .unwrap_or_else(|| panic!("{} is not ready", self.name))
     }
 
-    pub fn mqtt(&self) -> SocketAddr {
+    pub(crate) fn mqtt(&self) -> SocketAddr {
         match self.config.mqtt_port {
             0 => self.addresses().mqtt,
             port => SocketAddr::from((self.config.address(), port)),
         }
     }
 
-    pub fn http(&self) -> SocketAddr {
+    pub(crate) fn http(&self) -> SocketAddr {
         match self.config.http_port {
             0 => self.addresses().http,
             port => SocketAddr::from((self.config.address(), port)),
@@ -289,11 +289,11 @@ impl Node {
     }
 
     /// Whether the health API reports the node as ready.
-    pub fn is_up(&self) -> bool {
+    pub(crate) fn is_up(&self) -> bool {
         http::get(self.http(), "/api/v1/health/readiness").is_some_and(|(status, _)| status == 200)
     }
 
-    pub fn metrics(&self) -> std::collections::HashMap<String, f64> {
+    pub(crate) fn metrics(&self) -> std::collections::HashMap<String, f64> {
         // actix-web times requests by a cached clock. After SIGCONT it answers 408 until that clock
         // catches up.
         let (status, page) = wait::until("the HTTP server's clock is current", super::SOON, || {
@@ -305,12 +305,12 @@ impl Node {
     }
 
     /// One sample of `/metrics`, or 0 if it is missing.
-    pub fn metric(&self, name: &str) -> f64 {
+    pub(crate) fn metric(&self, name: &str) -> f64 {
         self.metrics().get(name).copied().unwrap_or(0.0)
     }
 
     /// Sends SIGKILL.
-    pub fn kill(&mut self) {
+    pub(crate) fn kill(&mut self) {
         let mut child = self
             .process
             .take()
@@ -320,17 +320,17 @@ impl Node {
     }
 
     /// Sends SIGTERM and waits for the process to exit.
-    pub fn stop(&mut self) -> ExitStatus {
+    pub(crate) fn stop(&mut self) -> ExitStatus {
         self.terminate();
         self.wait_ended()
     }
 
     /// Sends SIGTERM without waiting.
-    pub fn terminate(&mut self) {
+    pub(crate) fn terminate(&mut self) {
         self.signal(Signal::TERM);
     }
 
-    pub fn wait_ended(&mut self) -> ExitStatus {
+    pub(crate) fn wait_ended(&mut self) -> ExitStatus {
         let what = format!("{} ends after SIGTERM", self.name);
         let status = wait::until(&what, STOP, || {
             self.child().try_wait().expect("the process can be asked")
@@ -340,14 +340,14 @@ impl Node {
     }
 
     /// Whether the process has exited.
-    pub fn has_ended(&mut self) -> bool {
+    pub(crate) fn has_ended(&mut self) -> bool {
         self.child()
             .try_wait()
             .expect("the process can be asked")
             .is_some()
     }
 
-    pub fn signal(&mut self, signal: Signal) {
+    pub(crate) fn signal(&mut self, signal: Signal) {
         let pid = Pid::from_child(self.child());
         kill_process(pid, signal).expect("the process can be signalled");
         if signal == Signal::STOP {
@@ -377,7 +377,7 @@ impl Node {
     }
 
     /// A file of the process in `/proc`.
-    pub fn proc_file(&self, name: &str) -> String {
+    pub(crate) fn proc_file(&self, name: &str) -> String {
         let pid = self
             .process
             .as_ref()
@@ -387,12 +387,12 @@ impl Node {
     }
 
     /// Peak and current resident memory, in bytes.
-    pub fn memory_bytes(&self) -> (usize, usize) {
+    pub(crate) fn memory_bytes(&self) -> (usize, usize) {
         (self.status_bytes("VmHWM:"), self.status_bytes("VmRSS:"))
     }
 
     /// The resident memory that is mapped from files, which is mostly the program.
-    pub fn mapped_bytes(&self) -> usize {
+    pub(crate) fn mapped_bytes(&self) -> usize {
         self.status_bytes("RssFile:")
     }
 
@@ -410,7 +410,7 @@ impl Node {
     }
 
     /// Resident memory of the process, bytes.
-    pub fn resident_bytes(&self) -> usize {
+    pub(crate) fn resident_bytes(&self) -> usize {
         self.memory_bytes().1
     }
 
@@ -420,12 +420,12 @@ impl Node {
             .unwrap_or_else(|| panic!("{} does not run", self.name))
     }
 
-    pub fn stdout(&self) -> String {
+    pub(crate) fn stdout(&self) -> String {
         read(&self.stdout_path())
     }
 
     /// The log.
-    pub fn stderr(&self) -> String {
+    pub(crate) fn stderr(&self) -> String {
         read(&self.stderr_path())
     }
 
@@ -439,7 +439,7 @@ impl Node {
 }
 
 /// Whether processes can have their own `/etc/hosts`. That needs a mount namespace, and so root.
-pub fn private_hosts() -> bool {
+pub(crate) fn private_hosts() -> bool {
     let mut command = Command::new("unshare");
     command
         .args(["-m", "mount", "--bind", "/etc/hosts", "/etc/hosts"])

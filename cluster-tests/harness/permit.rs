@@ -11,7 +11,7 @@ const CAPACITY: usize = 6;
 
 /// The share of the machine that a test needs.
 #[derive(Debug, Clone, Copy)]
-pub enum Weight {
+pub(crate) enum Weight {
     /// One node.
     Node = 1,
     /// Three nodes.
@@ -35,10 +35,10 @@ static CHANGED: Condvar = Condvar::new();
 
 /// A share of the machine, released on drop.
 #[derive(Debug)]
-pub struct Permit(usize);
+pub(crate) struct Permit(usize);
 
 /// Waits for a share, first come, first served.
-pub fn acquire(weight: Weight) -> Permit {
+pub(crate) fn acquire(weight: Weight) -> Permit {
     if let (Weight::Whole, Ok(group)) = (weight, env::var("NEXTEST_TEST_GROUP")) {
         assert_eq!(
             group, "alone",

@@ -8,15 +8,15 @@ use super::{SOON, wait};
 #[path = "../../src/cluster/cluster_test/ports.rs"]
 mod ranges;
 
-pub use ranges::reserve;
+pub(crate) use ranges::reserve;
 
 /// Whether the port refuses a TCP connection, as a load balancer's check would find.
-pub fn is_closed(address: SocketAddr) -> bool {
+pub(crate) fn is_closed(address: SocketAddr) -> bool {
     TcpStream::connect_timeout(&address, SOON)
         .is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused)
 }
 
-pub fn wait_closed(address: SocketAddr) {
+pub(crate) fn wait_closed(address: SocketAddr) {
     wait::until(&format!("{address} is closed"), 2 * SOON, || {
         is_closed(address).then_some(())
     });

@@ -11,32 +11,33 @@ use base64::engine::general_purpose::STANDARD;
 use tempfile::TempDir;
 
 /// Passes clients that File RBAC does not accept on to the next authenticator.
-pub const PASS_ON: &str = "<next-extension-instead-of-fail>true</next-extension-instead-of-fail>";
+pub(crate) const PASS_ON: &str =
+    "<next-extension-instead-of-fail>true</next-extension-instead-of-fail>";
 const SALT: &[u8] = b"saltsaltsaltsalt";
 const ITERATIONS: NonZeroU32 = NonZeroU32::new(100).expect("not 0");
 
 /// A user in the credentials file.
 #[derive(Debug, Clone)]
-pub struct User(String);
+pub(crate) struct User(String);
 
 impl User {
-    pub fn new(name: &str, proof: &str, role: &str) -> Self {
+    pub(crate) fn new(name: &str, proof: &str, role: &str) -> Self {
         Self(format!(
             "<user><name>{name}</name>{proof}<roles><id>{role}</id></roles></user>"
         ))
     }
 
-    pub fn password(name: &str, password: &str, role: &str) -> Self {
+    pub(crate) fn password(name: &str, password: &str, role: &str) -> Self {
         Self::hashed(name, &password_hash(password, ITERATIONS), role)
     }
 
     /// A user with a precomputed password hash.
-    pub fn hashed(name: &str, hash: &str, role: &str) -> Self {
+    pub(crate) fn hashed(name: &str, hash: &str, role: &str) -> Self {
         Self::new(name, &format!("<password>{hash}</password>"), role)
     }
 
     /// A user with SCRAM-SHA-256 and SCRAM-SHA-512 credentials.
-    pub fn scram(name: &str, password: &str, role: &str) -> Self {
+    pub(crate) fn scram(name: &str, password: &str, role: &str) -> Self {
         let short = scram_verifier(hmac::HMAC_SHA256, password);
         let long = scram_verifier(hmac::HMAC_SHA512, password);
         Self::new(
@@ -48,7 +49,7 @@ impl User {
 }
 
 /// The content of `<password>`.
-pub fn password_hash(password: &str, iterations: NonZeroU32) -> String {
+pub(crate) fn password_hash(password: &str, iterations: NonZeroU32) -> String {
     let hash = salted(hmac::HMAC_SHA512, password, SALT, iterations);
     format!(
         "{}:{iterations}:{}",
@@ -82,14 +83,14 @@ fn salted(sign: hmac::Algorithm, password: &str, salt: &[u8], iterations: NonZer
 }
 
 /// The File RBAC extension folder.
-pub struct Rbac {
+pub(crate) struct Rbac {
     directory: TempDir,
 }
 
 impl Rbac {
     /// `roles` are names with their permissions. `extension` goes into the extension's own
     /// configuration.
-    pub fn new(users: &[User], roles: &[(&str, &[&str])], extension: &str) -> Self {
+    pub(crate) fn new(users: &[User], roles: &[(&str, &[&str])], extension: &str) -> Self {
         let rbac = Self {
             directory: TempDir::new().expect("a directory"),
         };
@@ -103,12 +104,12 @@ impl Rbac {
         rbac
     }
 
-    pub fn path(&self) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         self.directory.path()
     }
 
     /// The `config.xml` element that enables File RBAC.
-    pub fn element(&self) -> String {
+    pub(crate) fn element(&self) -> String {
         format!(
             "<authentication><file-rbac><folder>{}</folder></file-rbac></authentication>",
             self.path().display()
@@ -116,7 +117,7 @@ impl Rbac {
     }
 
     /// Replaces the credentials file.
-    pub fn write(&self, users: &[User], roles: &[(&str, &[&str])]) {
+    pub(crate) fn write(&self, users: &[User], roles: &[(&str, &[&str])]) {
         let mut xml = String::from("<file-rbac><users>");
         users.iter().for_each(|user| xml.push_str(&user.0));
         xml.push_str("</users><roles>");
@@ -130,14 +131,14 @@ impl Rbac {
         self.write_text(&(xml + "</roles></file-rbac>"));
     }
 
-    pub fn write_text(&self, text: &str) {
+    pub(crate) fn write_text(&self, text: &str) {
         let new = self.path().join("conf/new.xml");
         fs::write(&new, text).expect("a file");
         fs::rename(&new, self.path().join("conf/credentials.xml")).expect("a file");
     }
 
     /// The archived copies of replaced files.
-    pub fn archived(&self) -> Vec<PathBuf> {
+    pub(crate) fn archived(&self) -> Vec<PathBuf> {
         let Ok(entries) = fs::read_dir(self.path().join("credentials-archive")) else {
             return Vec::new();
         };
@@ -148,14 +149,14 @@ impl Rbac {
 }
 
 /// A client in a SCRAM exchange.
-pub struct Scram {
+pub(crate) struct Scram {
     sha_512: bool,
     bare: String,
     password: String,
 }
 
 impl Scram {
-    pub fn new(method: &str, user: &str, password: &str) -> Self {
+    pub(crate) fn new(method: &str, user: &str, password: &str) -> Self {
         Self {
             sha_512: method == "SCRAM-SHA-512",
             bare: format!("n={user},r=client"),
@@ -163,13 +164,13 @@ impl Scram {
         }
     }
 
-    pub fn first(&self) -> String {
+    pub(crate) fn first(&self) -> String {
         format!("n,,{}", self.bare)
     }
 
     /// Returns the client-final message for a server-first message, and the expected server
     /// signature.
-    pub fn last(&self, challenge: &[u8]) -> (String, String) {
+    pub(crate) fn last(&self, challenge: &[u8]) -> (String, String) {
         let challenge = String::from_utf8(challenge.to_vec()).expect("text");
         let attribute = |name: &str| {
             challenge

@@ -9,15 +9,15 @@ use super::node::Node;
 use super::repository;
 
 /// Values by key.
-pub type Records = BTreeMap<Vec<u8>, Vec<u8>>;
+pub(crate) type Records = BTreeMap<Vec<u8>, Vec<u8>>;
 
 /// The records of each shard, as they are on disk.
-pub fn stored(node: &Node) -> Vec<Records> {
+pub(crate) fn stored(node: &Node) -> Vec<Records> {
     read(node, "stored")
 }
 
 /// The records of each shard, after the state machine has loaded them and encoded them again.
-pub fn loaded(node: &Node) -> Vec<Records> {
+pub(crate) fn loaded(node: &Node) -> Vec<Records> {
     read(node, "loaded")
 }
 

@@ -15,7 +15,7 @@ use super::client::{Client, Gone, Options, Session};
 const CONNECT: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(50);
 
-pub struct Roamer {
+pub(crate) struct Roamer {
     addresses: Vec<SocketAddr>,
     options: Options,
     next: usize,
@@ -33,7 +33,11 @@ pub struct Roamer {
 
 impl Roamer {
     /// Connects first to the node `start`.
-    pub async fn connect(addresses: Vec<SocketAddr>, start: usize, options: Options) -> Self {
+    pub(crate) async fn connect(
+        addresses: Vec<SocketAddr>,
+        start: usize,
+        options: Options,
+    ) -> Self {
         let mut roamer = Self {
             addresses,
             options,
@@ -50,7 +54,7 @@ impl Roamer {
     }
 
     /// Returns the client, reconnecting if necessary. The broker must still have the session.
-    pub async fn client(&mut self) -> &mut Client {
+    pub(crate) async fn client(&mut self) -> &mut Client {
         let deadline = Instant::now() + CONNECT;
         while self.client.is_none() {
             let address = self.addresses[self.next % self.addresses.len()];
@@ -82,7 +86,7 @@ impl Roamer {
     }
 
     /// Marks the connection as lost, so that the next call connects to the next node.
-    pub fn lost(&mut self) {
+    pub(crate) fn lost(&mut self) {
         if let Some(client) = self.client.take() {
             self.session = client.into_session();
         }
@@ -91,7 +95,7 @@ impl Roamer {
 
     /// The next Application Message, or `None` on timeout. QoS 1 redeliveries are recognised by
     /// Packet Identifier and content, and skipped.
-    pub async fn message(&mut self, within: Duration) -> Option<Publish> {
+    pub(crate) async fn message(&mut self, within: Duration) -> Option<Publish> {
         let deadline = Instant::now() + within;
         loop {
             let left = deadline.saturating_duration_since(Instant::now());

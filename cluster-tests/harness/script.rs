@@ -11,14 +11,14 @@ use super::{repository, skipped};
 
 /// The output and exit status of a program.
 #[derive(Debug)]
-pub struct Finished {
+pub(crate) struct Finished {
     pub code: Option<i32>,
     pub stdout: String,
     pub stderr: String,
 }
 
 /// Whether the tests with third-party clients are skipped.
-pub fn interop_skipped(test: &str) -> bool {
+pub(crate) fn interop_skipped(test: &str) -> bool {
     let skipped = std::env::var("TROUPEMQ_SKIP_INTEROP").is_ok_and(|value| value == "1");
     if skipped {
         skipped::leave_out(&format!(
@@ -29,7 +29,7 @@ pub fn interop_skipped(test: &str) -> bool {
 }
 
 /// The Python interpreter that has the client packages: `TROUPEMQ_PYTHON`, or the one in `.venv`.
-pub fn python() -> PathBuf {
+pub(crate) fn python() -> PathBuf {
     let path = std::env::var_os("TROUPEMQ_PYTHON")
         .map_or_else(|| repository().join(".venv/bin/python"), PathBuf::from);
     assert!(
@@ -41,7 +41,7 @@ pub fn python() -> PathBuf {
 }
 
 /// Starts a program, which is killed when the guard is dropped.
-pub fn start(command: &mut Command) -> Running {
+pub(crate) fn start(command: &mut Command) -> Running {
     let program = command.get_program().to_string_lossy().into_owned();
     let child = command
         .stdin(Stdio::null())
@@ -60,23 +60,23 @@ pub fn start(command: &mut Command) -> Running {
 }
 
 /// Runs a program to completion.
-pub fn run(command: &mut Command, within: Duration) -> Finished {
+pub(crate) fn run(command: &mut Command, within: Duration) -> Finished {
     start(command).finish(within)
 }
 
-pub struct Running {
+pub(crate) struct Running {
     child: Option<Child>,
     program: String,
 }
 
 impl Running {
     /// SIGKILL.
-    pub fn kill(mut self) {
+    pub(crate) fn kill(mut self) {
         self.end();
     }
 
     /// Sends SIGINT, and waits like [`Self::finish`].
-    pub fn interrupt(self, within: Duration) -> Finished {
+    pub(crate) fn interrupt(self, within: Duration) -> Finished {
         let child = self.child.as_ref().expect("a running program");
         kill_process(Pid::from_child(child), Signal::INT).expect("the process can be signalled");
         self.finish(within)
@@ -84,7 +84,7 @@ impl Running {
 
     /// Waits for the program to exit and collects its output. The output must fit into the pipes,
     /// unless it is read elsewhere.
-    pub fn finish(mut self, within: Duration) -> Finished {
+    pub(crate) fn finish(mut self, within: Duration) -> Finished {
         let mut child = self.child.take().expect("a running program");
         let mut out = child.stdout.take().expect("piped");
         let mut err = child.stderr.take().expect("piped");

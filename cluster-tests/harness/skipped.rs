@@ -13,7 +13,7 @@ fn folder() -> PathBuf {
 
 /// Records that the calling test is skipped. Call it on the test's own thread, which has the test's
 /// name.
-pub fn leave_out(reason: &str) {
+pub(crate) fn leave_out(reason: &str) {
     let test = std::thread::current()
         .name()
         .expect("the thread of a test")
@@ -24,7 +24,7 @@ pub fn leave_out(reason: &str) {
 }
 
 /// The reason for each test that was skipped since `make test` or `make test-all` began.
-pub fn all() -> BTreeMap<String, String> {
+pub(crate) fn all() -> BTreeMap<String, String> {
     let files = fs::read_dir(folder())
         .into_iter()
         .flatten()

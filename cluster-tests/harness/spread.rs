@@ -9,13 +9,13 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Runtime;
 
 /// The proxy. Dropping it closes its connections.
-pub struct Spread {
+pub(crate) struct Spread {
     pub address: SocketAddr,
     _runtime: Runtime,
 }
 
 impl Spread {
-    pub fn over(targets: Vec<SocketAddr>) -> Self {
+    pub(crate) fn over(targets: Vec<SocketAddr>) -> Self {
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(1)
             .enable_all()

@@ -11,7 +11,7 @@ use super::node::Node;
 use super::permit::{Permit, Weight, acquire};
 use super::{SOON, http, ports, wait};
 
-pub struct Trio {
+pub(crate) struct Trio {
     pub nodes: Vec<Node>,
     _home: TempDir,
     /// Declared last, so that it is released after the nodes have exited.
@@ -20,7 +20,7 @@ pub struct Trio {
 
 impl Trio {
     /// Three nodes, not started.
-    pub fn new(weight: Weight, shape: impl Fn(&mut Config)) -> Self {
+    pub(crate) fn new(weight: Weight, shape: impl Fn(&mut Config)) -> Self {
         let permit = acquire(weight);
         let home = tempfile::Builder::new()
             .prefix("troupemq-")
@@ -59,11 +59,11 @@ impl Trio {
     }
 
     /// Three nodes, started at the same moment, all ready.
-    pub fn ready(weight: Weight) -> Self {
+    pub(crate) fn ready(weight: Weight) -> Self {
         Self::ready_with(weight, |_| {})
     }
 
-    pub fn ready_with(weight: Weight, shape: impl Fn(&mut Config)) -> Self {
+    pub(crate) fn ready_with(weight: Weight, shape: impl Fn(&mut Config)) -> Self {
         let mut trio = Self::new(weight, shape);
         trio.start_all();
         trio
@@ -71,25 +71,25 @@ impl Trio {
 
     /// [`Node::limit_memory`] for each node.
     #[must_use]
-    pub fn limit_memory(&mut self, bytes: u64) -> bool {
+    pub(crate) fn limit_memory(&mut self, bytes: u64) -> bool {
         self.nodes.iter_mut().all(|node| node.limit_memory(bytes))
     }
 
     #[track_caller]
-    pub fn assert_no_oom_kills(&self) {
+    pub(crate) fn assert_no_oom_kills(&self) {
         for node in &self.nodes {
             let kills = node.memory_limit().oom_kills();
             assert_eq!(kills, 0, "the kernel killed {} at its limit", node.name);
         }
     }
 
-    pub fn start_all(&mut self) {
+    pub(crate) fn start_all(&mut self) {
         self.nodes.iter_mut().for_each(Node::launch);
         self.wait_ready();
     }
 
     /// Waits until all nodes have printed their addresses, report ready, and see three live nodes.
-    pub fn wait_ready(&mut self) {
+    pub(crate) fn wait_ready(&mut self) {
         self.nodes.iter_mut().for_each(Node::wait_ready);
         for node in &self.nodes {
             wait::until(
@@ -101,7 +101,7 @@ impl Trio {
     }
 
     /// Waits until one launched node is ready, and all nodes see three live nodes.
-    pub fn wait_ready_one(&mut self, index: usize) {
+    pub(crate) fn wait_ready_one(&mut self, index: usize) {
         self.nodes[index].wait_ready();
         for node in &self.nodes {
             wait::until(
@@ -112,24 +112,24 @@ impl Trio {
         }
     }
 
-    pub fn mqtt(&self, index: usize) -> SocketAddr {
+    pub(crate) fn mqtt(&self, index: usize) -> SocketAddr {
         self.nodes[index].mqtt()
     }
 
-    pub fn all_mqtt(&self) -> Vec<SocketAddr> {
+    pub(crate) fn all_mqtt(&self) -> Vec<SocketAddr> {
         self.nodes.iter().map(Node::mqtt).collect()
     }
 }
 
 /// The number of live nodes, as `node` sees it.
-pub fn alive(node: &Node) -> u64 {
+pub(crate) fn alive(node: &Node) -> u64 {
     cluster_details(node)
         .and_then(|details| details["cluster-size"].as_u64())
         .unwrap_or(0)
 }
 
 /// Waits until the nodes lead the groups in turn. The balancer then moves no more leadership.
-pub fn wait_balanced(trio: &Trio) {
+pub(crate) fn wait_balanced(trio: &Trio) {
     wait::until("leadership is balanced", 2 * SOON, || {
         let led: Vec<usize> = leaders(&trio.nodes[0])?
             .into_iter()
@@ -144,7 +144,7 @@ pub fn wait_balanced(trio: &Trio) {
 }
 
 /// The id of the cluster, as a node sees it.
-pub fn cluster_id(node: &Node) -> Option<String> {
+pub(crate) fn cluster_id(node: &Node) -> Option<String> {
     Some(cluster_details(node)?["cluster-id"].as_str()?.to_owned())
 }
 
@@ -155,7 +155,7 @@ fn cluster_details(node: &Node) -> Option<serde_json::Value> {
 }
 
 /// The index of the node that leads the key's shard, as `node` sees it.
-pub fn leader_of(node: &Node, key: &str) -> Option<usize> {
+pub(crate) fn leader_of(node: &Node, key: &str) -> Option<usize> {
     let shard = shard_among(key, shards(node)?);
     leaders(node)?
         .into_iter()
@@ -163,7 +163,7 @@ pub fn leader_of(node: &Node, key: &str) -> Option<usize> {
 }
 
 /// The number of shards that a running node has.
-pub fn shards(node: &Node) -> Option<u16> {
+pub(crate) fn shards(node: &Node) -> Option<u16> {
     u16::try_from(group_rows(node)?.len()).ok()?.checked_sub(1)
 }
 
@@ -176,7 +176,7 @@ fn group_rows(node: &Node) -> Option<Vec<String>> {
 }
 
 /// Each group (`meta` or a shard number) that has a leader, with the index of that node.
-pub fn leaders(node: &Node) -> Option<Vec<(String, usize)>> {
+pub(crate) fn leaders(node: &Node) -> Option<Vec<(String, usize)>> {
     let leader = |row: &String| {
         let (group, rest) = row.split_once("</td><td>")?;
         let (leader, _) = rest.split_once("</td>")?;

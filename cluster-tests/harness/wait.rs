@@ -8,7 +8,7 @@ const PAUSE_MAX: Duration = Duration::from_millis(100);
 
 /// Polls until `ask` returns a value. Panics with `what` after `within`.
 #[track_caller]
-pub fn until<T>(what: &str, within: Duration, mut ask: impl FnMut() -> Option<T>) -> T {
+pub(crate) fn until<T>(what: &str, within: Duration, mut ask: impl FnMut() -> Option<T>) -> T {
     let deadline = Instant::now() + within;
     loop {
         let asked = Instant::now();
@@ -21,7 +21,7 @@ pub fn until<T>(what: &str, within: Duration, mut ask: impl FnMut() -> Option<T>
 }
 
 /// Like `until`, for an async condition.
-pub async fn until_async<T>(
+pub(crate) async fn until_async<T>(
     what: &str,
     within: Duration,
     mut ask: impl AsyncFnMut() -> Option<T>,

@@ -14,7 +14,7 @@ use super::permit::Weight;
 use super::trio::Trio;
 
 /// [`WiredTrio::damage`] changes reads of at least this size, which only a large payload causes.
-pub const FRAGILE_BYTES: usize = 12_000;
+pub(crate) const FRAGILE_BYTES: usize = 12_000;
 
 /// What all wires of a cluster do with the bytes that they forward.
 #[derive(Default)]
@@ -41,7 +41,7 @@ impl Tap {
 }
 
 /// Forwards traffic from one node to another, unless it is cut.
-pub struct Wire {
+pub(crate) struct Wire {
     port: u16,
     cut: watch::Sender<bool>,
 }
@@ -103,7 +103,7 @@ async fn pump(
 }
 
 /// Three nodes that reach each other only through wires.
-pub struct WiredTrio {
+pub(crate) struct WiredTrio {
     pub trio: Trio,
     /// `wires[a][b]` carries the connections that `a` opens to `b`.
     wires: Vec<Vec<Wire>>,
@@ -112,7 +112,7 @@ pub struct WiredTrio {
 
 impl WiredTrio {
     /// Three nodes with wires between them, started and ready.
-    pub async fn ready(weight: Weight, shape: impl Fn(&mut Config)) -> Self {
+    pub(crate) async fn ready(weight: Weight, shape: impl Fn(&mut Config)) -> Self {
         let mut trio = Trio::new(weight, shape);
         let ports: Vec<u16> = trio
             .nodes
@@ -138,24 +138,24 @@ impl WiredTrio {
 
     /// Flips a bit in the next `count` large payloads on any wire. Returns how many of the previous
     /// count were left.
-    pub fn damage(&self, count: usize) -> usize {
+    pub(crate) fn damage(&self, count: usize) -> usize {
         self.tap.damage.swap(count, Ordering::Relaxed)
     }
 
     /// Starts to record the bytes on all wires. Returns those since the previous call.
-    pub fn capture(&self) -> Vec<u8> {
+    pub(crate) fn capture(&self) -> Vec<u8> {
         let mut capture = self.tap.capture.lock().expect("no panic");
         capture.replace(Vec::new()).unwrap_or_default()
     }
 
     /// Cuts or restores the link between two nodes.
-    pub fn set_cut(&self, a: usize, b: usize, cut: bool) {
+    pub(crate) fn set_cut(&self, a: usize, b: usize, cut: bool) {
         self.wires[a][b].cut.send_replace(cut);
         self.wires[b][a].cut.send_replace(cut);
     }
 
     /// Cuts or restores both links of a node.
-    pub fn set_alone(&self, node: usize, cut: bool) {
+    pub(crate) fn set_alone(&self, node: usize, cut: bool) {
         (0..3)
             .filter(|other| *other != node)
             .for_each(|other| self.set_cut(node, other, cut));

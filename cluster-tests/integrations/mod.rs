@@ -1,10 +1,10 @@
 //! Connectors to other systems, and the protocols beside plain MQTT.
 
-pub mod bridge;
-pub mod kafka;
-pub mod kubemq;
-pub mod mongodb;
-pub mod postgresql;
-pub mod sparkplug;
-pub mod sse;
-pub mod webhook;
+pub(crate) mod bridge;
+pub(crate) mod kafka;
+pub(crate) mod kubemq;
+pub(crate) mod mongodb;
+pub(crate) mod postgresql;
+pub(crate) mod sparkplug;
+pub(crate) mod sse;
+pub(crate) mod webhook;

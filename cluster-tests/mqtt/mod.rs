@@ -1,17 +1,17 @@
 //! What an MQTT client can observe, on one node and in a cluster.
 
 mod addons;
-pub mod conformance;
+pub(crate) mod conformance;
 mod delivery;
-pub mod expiry;
-pub mod flow;
-pub mod interop;
-pub mod limits;
+pub(crate) mod expiry;
+pub(crate) mod flow;
+pub(crate) mod interop;
+pub(crate) mod limits;
 mod packets;
-pub mod presence;
+pub(crate) mod presence;
 mod retained;
 mod sessions;
 mod shared;
 mod storms;
-pub mod transports;
+pub(crate) mod transports;
 mod wills;

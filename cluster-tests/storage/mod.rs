@@ -2,12 +2,12 @@
 
 mod cluster_power;
 mod cluster_restart;
-pub mod disk;
+pub(crate) mod disk;
 mod durability;
 mod memory;
 mod newer_data;
 mod power;
-pub mod queues;
+pub(crate) mod queues;
 mod restart;
 mod single_node;
 mod stored_failovers;

@@ -5,4 +5,4 @@ mod cluster_local;
 mod command_line;
 mod init;
 mod lab;
-pub mod load;
+pub(crate) mod load;

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytestring::ByteString;
 use tokio::sync::oneshot;
+#[cfg(test)]
 use tokio::time::timeout;
 
 use crate::config::process_env;
@@ -69,16 +70,8 @@ pub const ANNOUNCE_SHUTDOWN: Duration = Duration::from_secs(1);
 impl Cluster {
     /// Starts the peer transport, all groups, and bootstrap or join. Does not wait for readiness:
     /// see `status().ready`. A cluster node reads its `MembershipPolicy` from the environment.
+    /// A `zone` takes precedence over the one in the environment.
     pub async fn start(
-        settings: ClusterSettings,
-        storage: Arc<Storage>,
-        hooks: Arc<dyn Hooks>,
-    ) -> Result<Self, ClusterError> {
-        Self::start_in_zone(settings, None, storage, hooks).await
-    }
-
-    /// Like `start`. A `zone` takes precedence over the one in the environment.
-    pub async fn start_in_zone(
         settings: ClusterSettings,
         zone: Option<String>,
         storage: Arc<Storage>,
@@ -108,21 +101,10 @@ impl Cluster {
         self.inner.node.cluster_version()
     }
 
-    /// Whether this process started on data from before the previous release's cluster version.
-    pub fn has_opened_old_data(&self) -> bool {
-        self.inner.node.has_opened_old_data
-    }
-
     /// While the cluster version is below that of this program: the names of the members that it
     /// waits for.
     pub fn unfinished_upgrade(&self) -> Option<Vec<String>> {
         Some(self.inner.node.unfinished_upgrade()?.into_keys().collect())
-    }
-
-    /// Raises the cluster version as soon as all members support it, without the time in which a
-    /// node could be rolled back. Call it on every node.
-    pub fn raise_version_early(&self) {
-        self.inner.node.raises_early.store(true, Ordering::Release);
     }
 
     pub fn shards(&self) -> u16 {
@@ -570,7 +552,7 @@ impl Cluster {
     }
 
     /// The protocol version that this node speaks with a peer. 0 before the first handshake.
-    pub fn peer_protocol(&self, node: NodeId) -> u16 {
+    pub(crate) fn peer_protocol(&self, node: NodeId) -> u16 {
         self.inner
             .node
             .transport
@@ -664,7 +646,7 @@ impl Cluster {
 
     /// Whether no link goes through a relay.
     #[cfg(test)]
-    pub fn links_are_direct(&self) -> bool {
+    pub(crate) fn links_are_direct(&self) -> bool {
         self.inner
             .node
             .transport
@@ -1004,7 +986,8 @@ impl Cluster {
     }
 
     /// Transfers leadership, announces the shutdown, flushes and closes. For nodes without clients.
-    pub async fn shutdown(&self) {
+    #[cfg(test)]
+    pub(crate) async fn shutdown(&self) {
         self.begin_stop();
         let _ = timeout(HAND_OVER, self.hand_over()).await;
         let _ = timeout(ANNOUNCE_SHUTDOWN, self.announce_shutdown()).await;

@@ -22,7 +22,7 @@ use troupemq_telemetry::{self as telemetry, warn_limited};
 
 /// Runs blocking work off the async threads.
 pub mod blocking {
-    pub use crate::env::blocking::{blocking, blocking_read, raft_runtime, spawn_detached};
+    pub use crate::env::blocking::{blocking, blocking_read, raft_runtime};
 }
 mod env;
 mod error;

@@ -52,7 +52,7 @@ pub struct Dns {
 }
 
 /// A peer is never declared dead for a shorter silence.
-pub const SILENCE_MS_MIN: u64 = 3_000;
+pub(crate) const SILENCE_MS_MIN: u64 = 3_000;
 
 /// Shorter serving leases would lapse on a busy node. The longest one is `SILENCE_MS_MIN`, because
 /// a crashed node is declared dead only after its lease.
@@ -83,14 +83,14 @@ impl ClusterSettings {
     }
 
     /// A peer that is silent for this long is declared dead.
-    pub fn silence_ms(&self) -> u64 {
+    pub(crate) fn silence_ms(&self) -> u64 {
         (self.election_max_ms * 2).max(SILENCE_MS_MIN)
     }
 
     /// How long a node may have no leader of `meta` before it ends its incarnation and closes its
     /// connections. At least two election timeouts, or every leader change would disconnect
     /// clients.
-    pub fn majority_lost_ms(&self) -> u64 {
+    pub(crate) fn majority_lost_ms(&self) -> u64 {
         self.close_without_majority_ms.max(self.election_max_ms * 2)
     }
 }

@@ -63,7 +63,7 @@ impl ClusterState {
     /// An async function is compiled in each crate that awaits it, with that crate's optimisation
     /// level. The box keeps openraft's generic code in this one.
     #[inline(never)]
-    pub fn start(
+    pub(crate) fn start(
         settings: ClusterSettings,
         policy: MembershipPolicy,
         storage: Arc<Storage>,

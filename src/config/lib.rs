@@ -46,6 +46,7 @@ pub mod web;
 pub mod without_permissions;
 mod xml;
 
+#[cfg(test)]
 use std::path::Path;
 
 pub use diagnostic::{ConfigErrors, Diagnostic, Level};
@@ -55,7 +56,7 @@ pub use extensions::properties::fuzz_properties;
 use load::read_bounded;
 pub use load::{Config, Loaded};
 pub use placeholder::is_column_placeholder;
-pub use reference::{AddedChapter, COMMAND as REFERENCE_COMMAND};
+pub use reference::AddedChapter;
 pub use render::{must_agree, render};
 pub use schema::{CustomSection, Rule, Schema, Section, View};
 pub use sections::authentication::has_built_in_users;
@@ -70,7 +71,8 @@ pub fn process_env(name: &str) -> Option<String> {
 }
 
 /// Reads and validates a file. `env` looks up environment variables.
-pub fn load(path: &Path, env: impl Fn(&str) -> Option<String>) -> Result<Loaded, ConfigErrors> {
+#[cfg(test)]
+fn load(path: &Path, env: impl Fn(&str) -> Option<String>) -> Result<Loaded, ConfigErrors> {
     Schema::builtin()
         .load(path, env)
         .map(|config| config.loaded)
@@ -95,7 +97,8 @@ pub fn from_bytes(
 }
 
 /// Generates the configuration reference as Markdown, with the `added` chapters at the end.
-pub fn reference(added: &[AddedChapter]) -> String {
+#[cfg(test)]
+fn reference(added: &[AddedChapter]) -> String {
     Schema::builtin().reference(added)
 }
 

@@ -8,7 +8,7 @@ use crate::attributes::Attributes;
 use crate::client_template::{self, ATTRIBUTE, Piece};
 use crate::schema::{Rule, View};
 
-pub const PREFIX_BYTES_MAX: usize = 256;
+pub(crate) const PREFIX_BYTES_MAX: usize = 256;
 
 /// The names under which nodes compare their templates.
 pub const COMPARED_AS: [&str; 2] = ["listeners/mount-point", "sse/mount-point"];

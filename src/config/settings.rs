@@ -3,7 +3,6 @@
 //! Each section's types are defined next to its rules in `sections`, and exported here.
 
 use std::fmt;
-use std::path::PathBuf;
 
 use crate::mosquitto::MosquittoAccess;
 use crate::mqtt::GroupId;
@@ -76,10 +75,4 @@ impl fmt::Debug for Secret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("***")
     }
-}
-
-/// Directories given on the command line.
-#[derive(Debug, Clone, PartialEq)]
-pub struct Paths {
-    pub data: PathBuf,
 }

@@ -19,7 +19,7 @@ const RESEND_WITHIN: Duration = Duration::from_secs(1);
 
 /// A client cannot be built.
 #[derive(Debug, thiserror::Error)]
-pub enum BuildError {
+pub(crate) enum BuildError {
     #[error(transparent)]
     Stores(#[from] TlsError),
     #[error(transparent)]
@@ -33,7 +33,7 @@ pub enum BuildError {
 ///
 /// The client follows no redirect and ignores proxy variables, so credentials reach only the
 /// configured host.
-pub fn build(url: &Url, tls: &ClientTls, timeout: Duration) -> Result<Client, BuildError> {
+pub(crate) fn build(url: &Url, tls: &ClientTls, timeout: Duration) -> Result<Client, BuildError> {
     let tls = if url.scheme() == "https" {
         tls.load()?.rustls_config()?
     } else {
@@ -72,7 +72,7 @@ pub(crate) async fn send_repeatable(request: RequestBuilder) -> reqwest::Result<
 
 /// Describes a failed request by its root cause. The text omits the URL, which may contain a
 /// secret.
-pub fn describe(error: reqwest::Error) -> String {
+pub(crate) fn describe(error: reqwest::Error) -> String {
     if error.is_timeout() {
         return if error.is_connect() {
             "connecting timed out"
@@ -94,7 +94,7 @@ pub fn describe(error: reqwest::Error) -> String {
 }
 
 /// Reads a response body. Returns `None` if it has more than `bytes_max` bytes.
-pub async fn read_body(
+pub(crate) async fn read_body(
     mut response: Response,
     bytes_max: usize,
 ) -> Result<Option<Vec<u8>>, reqwest::Error> {

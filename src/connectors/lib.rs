@@ -19,7 +19,7 @@ mod bridging;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzz;
 pub mod http_auth;
-pub mod http_client;
+pub(crate) mod http_client;
 mod http_headers;
 pub mod kafka;
 #[cfg(any(feature = "mongodb", feature = "postgresql"))]

@@ -39,10 +39,6 @@ impl<'a> Draw<'a> {
         u32::from(self.u16()) << 16 | u32::from(self.u16())
     }
 
-    pub fn u64(&mut self) -> u64 {
-        u64::from(self.u32()) << 32 | u64::from(self.u32())
-    }
-
     pub fn pick<T: Copy>(&mut self, from: &[T]) -> T {
         from[self.below(from.len())]
     }

@@ -80,7 +80,7 @@ impl<T> LazyBox<VecDeque<T>> {
 }
 
 impl<T: Ord> LazyBox<BTreeSet<T>> {
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.as_ref().is_none_or(|set| set.is_empty())
     }
 
@@ -88,23 +88,23 @@ impl<T: Ord> LazyBox<BTreeSet<T>> {
         self.0.as_ref().is_some_and(|set| set.contains(value))
     }
 
-    pub fn first(&self) -> Option<&T> {
+    pub(crate) fn first(&self) -> Option<&T> {
         self.0.as_ref().and_then(|set| set.first())
     }
 
-    pub fn iter(&self) -> impl Iterator<Item = &T> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &T> {
         self.0.iter().flat_map(|set| set.iter())
     }
 
-    pub fn insert(&mut self, value: T) -> bool {
+    pub(crate) fn insert(&mut self, value: T) -> bool {
         self.get_mut().insert(value)
     }
 
-    pub fn remove(&mut self, value: &T) -> bool {
+    pub(crate) fn remove(&mut self, value: &T) -> bool {
         self.existing().is_some_and(|set| set.remove(value))
     }
 
-    pub fn pop_first(&mut self) -> Option<T> {
+    pub(crate) fn pop_first(&mut self) -> Option<T> {
         self.existing().and_then(BTreeSet::pop_first)
     }
 }

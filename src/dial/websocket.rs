@@ -65,7 +65,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> WebSocket<S> {
         Ok(Self::new(stream, options))
     }
 
-    pub fn socket(&self) -> &S {
+    pub(crate) fn socket(&self) -> &S {
         self.stream.get_ref()
     }
 }

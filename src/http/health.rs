@@ -131,23 +131,23 @@ pub struct ListenerHealth {
 /// The status of a component. There is no intermediate state that clients could act on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "UPPERCASE")]
-pub enum Status {
+pub(crate) enum Status {
     Up,
     Down,
 }
 
 impl Status {
-    pub fn of(up: bool) -> Self {
+    pub(crate) fn of(up: bool) -> Self {
         if up { Self::Up } else { Self::Down }
     }
 
     /// Up only if both are up.
-    pub fn and(self, other: Self) -> Self {
+    pub(crate) fn and(self, other: Self) -> Self {
         Self::of(self == Self::Up && other == Self::Up)
     }
 
     /// The status as it appears in JSON.
-    pub fn text(self) -> &'static str {
+    pub(crate) fn text(self) -> &'static str {
         match self {
             Self::Up => "UP",
             Self::Down => "DOWN",
@@ -156,13 +156,13 @@ impl Status {
 }
 
 /// The status of the cluster component.
-pub fn cluster_status(cluster: &ClusterHealth) -> Status {
+pub(crate) fn cluster_status(cluster: &ClusterHealth) -> Status {
     Status::of(cluster.ready)
 }
 
 /// The status of the MQTT component. It is up if nothing is pending, there is at least one
 /// listener, and all listeners are running.
-pub fn mqtt_status(mqtt: &MqttHealth) -> Status {
+pub(crate) fn mqtt_status(mqtt: &MqttHealth) -> Status {
     let MqttHealth { listeners, waiting } = mqtt;
     Status::of(
         waiting.is_none()

@@ -26,7 +26,7 @@ mod status_page;
 
 pub use health::{
     ClusterHealth, DiskHealth, DiskState, GroupHealth, HealthSource, ListenerHealth, LoadHealth,
-    MqttHealth, NodeHealth, Status, Waiting,
+    MqttHealth, NodeHealth, Waiting,
 };
 pub use http::{HttpError, HttpHandle, Surface, serve};
 

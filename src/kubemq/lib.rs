@@ -15,6 +15,10 @@
 #[cfg(feature = "grpc")]
 pub mod grpc;
 mod mqtt;
+#[cfg_attr(
+    not(feature = "grpc"),
+    allow(dead_code, reason = "only the gRPC front end uses some operations")
+)]
 pub mod patterns;
 pub mod settings;
 mod start;

@@ -102,7 +102,7 @@ impl Default for KubeMqSettings {
 impl KubeMqSettings {
     /// The settings of a connection with the grammar. The node's own limits on sizes, expiry and
     /// QoS still apply.
-    pub fn session(&self, node: &SessionSettings) -> SessionSettings {
+    pub(crate) fn session(&self, node: &SessionSettings) -> SessionSettings {
         let own = &self.capabilities;
         SessionSettings {
             session_expiry_max_s: node.session_expiry_max_s.min(own.session_expiry_max_s),

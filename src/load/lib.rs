@@ -39,7 +39,6 @@ mod worker;
 pub use failure::Failure;
 pub use limits::raise_file_limit;
 pub use measure::latency::Times;
-pub use measure::stamp::STAMP_BYTES;
 pub use measure::units::show;
 pub use net::client::{Client, Session, encode, publish};
 pub use net::inbox::Inbox;
@@ -56,7 +55,7 @@ pub use report::chart::{RUNS_MAX, storm_svg};
 pub use report::file::RunResult;
 pub use report::html::html_report;
 pub use report::text::text_report;
-pub use report::{BUSY_MAX, Figure, LAG_P99_MS_MAX, Outcome, Slice, ToolUse};
+pub use report::{Figure, Outcome, Slice, ToolUse};
 
 /// A point in a scene at which an [`Observer`] can inspect the server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -428,7 +428,7 @@ impl Admission {
 
 impl Caller {
     /// A caller that may do everything, as on a node without authenticators.
-    pub fn unrestricted() -> Self {
+    pub(crate) fn unrestricted() -> Self {
         Self {
             principal: Arc::default(),
             service: None,
@@ -438,7 +438,7 @@ impl Caller {
     }
 
     /// The authenticated user name, if any.
-    pub fn user_name(&self) -> Option<&ByteString> {
+    pub(crate) fn user_name(&self) -> Option<&ByteString> {
         self.principal.user_name()
     }
 
@@ -489,14 +489,8 @@ impl Caller {
         }
     }
 
-    /// Whether the caller may publish this now. It does not check that the topic is valid.
-    pub fn may_publish(&self, topic: &str, qos: QoS, retain: bool) -> bool {
-        self.principal()
-            .is_ok_and(|principal| principal.may_publish(topic, qos, retain))
-    }
-
     /// Whether the caller may now subscribe to every topic that the filter matches.
-    pub fn may_subscribe(&self, filter: &SubscriptionFilter, qos: QoS) -> bool {
+    pub(crate) fn may_subscribe(&self, filter: &SubscriptionFilter, qos: QoS) -> bool {
         self.principal()
             .is_ok_and(|principal| principal.may_subscribe(filter, qos))
     }

@@ -49,7 +49,7 @@ impl InternalClient {
     }
 
     /// Records that a local signal is handled and its message is stored.
-    pub fn signal_handled(&self, signal: &Signal) {
+    pub(crate) fn signal_handled(&self, signal: &Signal) {
         self.node
             .observers
             .each(|observer| observer.local_signal(signal));
@@ -57,18 +57,18 @@ impl InternalClient {
     }
 
     /// Counts an add-on message that could not be stored for its persistent receivers.
-    pub fn not_stored(&self) {
+    pub(crate) fn not_stored(&self) {
         self.node.metrics.own.addon_messages_not_stored_total.inc();
     }
 
     /// Whether any client in the cluster subscribes to topics that start with `$`.
-    pub fn has_subscribers(&self) -> bool {
+    pub(crate) fn has_subscribers(&self) -> bool {
         self.node.routing.has_dollar_filters()
     }
 
     /// Delivers an outbox event's message to local clients only. Every node does this for its own
     /// clients.
-    pub fn deliver_local(&self, message: &Arc<Message>) {
+    pub(crate) fn deliver_local(&self, message: &Arc<Message>) {
         let receivers = publish::deliver_local(&self.node, message);
         self.node.renderer.enqueued(message, receivers);
     }

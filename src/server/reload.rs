@@ -33,7 +33,7 @@ pub fn wait_for_request(seen: &mut u64, period: Duration) -> bool {
 }
 
 /// Waits for `period`, or until [`request`] is called.
-pub async fn next_check(period: Duration) {
+pub(crate) async fn next_check(period: Duration) {
     let _ = tokio::time::timeout(period, REQUESTED.notified()).await;
 }
 

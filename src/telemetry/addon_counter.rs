@@ -8,11 +8,11 @@ macro_rules! addon_counters {
 
         impl AddonCounter {
             /// All counters, in the order of their discriminants.
-            pub const ALL: &[Self] = &[$(Self::$variant,)*];
+            pub(crate) const ALL: &[Self] = &[$(Self::$variant,)*];
 
             /// The exact dotted name in HiveMQ. Two are irregular: `expired-messages` has no
             /// `.count`, and dead messages of `$expired` are under `expired.topic.dead`.
-            pub fn name(self) -> &'static str {
+            pub(crate) fn name(self) -> &'static str {
                 match self { $(Self::$variant => concat!("com.hivemq.messages.", $name),)* }
             }
         }

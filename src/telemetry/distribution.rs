@@ -16,7 +16,7 @@ const NO_LABELS: &[&str] = &[NO_LABEL];
 
 /// One histogram, or one for each value of a label.
 #[derive(Debug, Clone)]
-pub struct Distribution(Arc<Inner>);
+pub(crate) struct Distribution(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
@@ -57,12 +57,12 @@ impl Distribution {
     }
 
     /// Replaces the histogram.
-    pub fn set(&self, histogram: Histogram) {
+    pub(crate) fn set(&self, histogram: Histogram) {
         self.set_for(NO_LABEL, histogram);
     }
 
     /// Replaces the histogram of one label value.
-    pub fn set_for(&self, value: &'static str, histogram: Histogram) {
+    pub(crate) fn set_for(&self, value: &'static str, histogram: Histogram) {
         self.0.histograms.lock().insert(value, histogram);
     }
 }

@@ -71,7 +71,7 @@ impl Histogram {
     }
 
     /// Each bound with the number of values at or below it.
-    pub fn cumulative(&self) -> impl Iterator<Item = (f64, u64)> {
+    pub(crate) fn cumulative(&self) -> impl Iterator<Item = (f64, u64)> {
         let mut sum = 0;
         self.bounds
             .iter()

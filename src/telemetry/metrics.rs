@@ -116,7 +116,7 @@ impl Metrics {
     }
 
     /// Counts `count` packets read from clients.
-    pub fn received_many(&self, kind: IncomingPacket, count: usize) {
+    pub(crate) fn received_many(&self, kind: IncomingPacket, count: usize) {
         self.packets.received(kind, count);
     }
 
@@ -218,7 +218,7 @@ impl Metrics {
     }
 
     /// Increments only the drop reason's counter. `addon::record` also increments `dropped.count`.
-    pub fn dropped_because(&self, reason: DropReason) {
+    pub(crate) fn dropped_because(&self, reason: DropReason) {
         if let Some(counter) = self.hivemq.drop_reason(reason) {
             counter.inc();
         } else if reason == DropReason::ExtensionPreventedOutbound {

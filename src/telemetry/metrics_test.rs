@@ -260,7 +260,9 @@ fn own_metrics_keep_to_prometheus_conventions() {
     let metrics = Metrics::new().unwrap();
     metrics.own.set_flushes(2, 0.5);
     metrics.own.set_flushes(3, 0.75);
-    metrics.own.submit_failed(SubmitFailure::Overloaded);
+    metrics
+        .own
+        .add_submit_failures(SubmitFailure::Overloaded, 1);
     let text = metrics.encode();
     assert_eq!(
         value(

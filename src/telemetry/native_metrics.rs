@@ -470,11 +470,6 @@ impl NativeMetrics {
             .inc_by(total.saturating_sub(self.addon_signals_lost_total.get()));
     }
 
-    /// Counts a failed shard command.
-    pub fn submit_failed(&self, failure: SubmitFailure) {
-        self.add_submit_failures(failure, 1);
-    }
-
     /// Counts several failed shard commands.
     pub fn add_submit_failures(&self, failure: SubmitFailure, commands: u64) {
         self.submit_failures_total

@@ -279,7 +279,7 @@ impl NodeMetrics {
         self.flushes.set(durations);
     }
 
-    pub fn set_failovers(&self, durations: Histogram) {
+    pub(crate) fn set_failovers(&self, durations: Histogram) {
         self.failovers.set(durations);
     }
 

@@ -17,7 +17,7 @@ macro_rules! packets {
             pub const ALL: &[Self] = &[$(Self::$variant,)*];
 
             /// The dotted metric name.
-            pub fn metric(self) -> &'static str {
+            pub(crate) fn metric(self) -> &'static str {
                 match self { $(Self::$variant => concat!("com.hivemq.messages.", $prefix, ".", $text, ".count"),)* }
             }
         }
@@ -60,7 +60,7 @@ packets! {
 
 impl IncomingPacket {
     /// The packet's counter, or `None` for a packet that only servers send.
-    pub fn of(packet: &Packet) -> Option<Self> {
+    pub(crate) fn of(packet: &Packet) -> Option<Self> {
         Some(match packet {
             Packet::Connect(connect) if connect.protocol.is_v5() => Self::ConnectMqtt5,
             Packet::Connect(_) => Self::ConnectMqtt3,
@@ -83,7 +83,7 @@ impl IncomingPacket {
 
 impl OutgoingPacket {
     /// The packet's counter, or `None` for a packet that only clients send.
-    pub fn of(packet: &Packet) -> Option<Self> {
+    pub(crate) fn of(packet: &Packet) -> Option<Self> {
         Some(match packet {
             Packet::Connack(_) => Self::Connack,
             Packet::Publish(_) => Self::Publish,

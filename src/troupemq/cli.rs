@@ -2,14 +2,14 @@
 
 pub mod bench;
 mod completions;
-pub mod health;
+pub(crate) mod health;
 mod help;
 pub mod import;
 mod init;
 mod local;
 pub mod mongodb;
 pub mod reference;
-pub mod remote;
+pub(crate) mod remote;
 pub mod sections;
 pub mod storage;
 
@@ -43,7 +43,7 @@ pub const EXIT_CONFIG: u8 = 2;
     subcommand_required = true,
     arg_required_else_help = true
 )]
-pub struct Cli {
+pub(crate) struct Cli {
     #[command(subcommand)]
     pub command: Command,
 }
@@ -394,7 +394,7 @@ pub fn report_config_errors(errors: &ConfigErrors) -> ExitCode {
 }
 
 /// Prints one line per diagnostic to standard error: `warning: FILE:LINE: <element/path>: message`.
-pub fn print_diagnostics(diagnostics: &[Diagnostic]) {
+pub(crate) fn print_diagnostics(diagnostics: &[Diagnostic]) {
     write_diagnostics(&mut io::stderr(), diagnostics);
 }
 

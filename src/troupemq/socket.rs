@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use socket2::{Domain, SockAddr, Socket, Type};
 
 /// Name of the socket file in the data directory.
-pub const FILE_NAME: &str = "admin.sock";
+pub(crate) const FILE_NAME: &str = "admin.sock";
 /// Allows only the node's user and root.
 const MODE: u32 = 0o600;
 /// Maximum length of a socket path: `sun_path` without its terminating zero.
@@ -46,7 +46,7 @@ impl Address {
 
 /// Binds the socket, replacing a stale file left by a killed process. Fails with `AddrInUse` if
 /// another process is listening.
-pub fn bind(directory: &Path) -> io::Result<UnixListener> {
+pub(crate) fn bind(directory: &Path) -> io::Result<UnixListener> {
     let address = Address::within(directory)?;
     match UnixStream::connect(&address.path) {
         Ok(_) => return Err(io::ErrorKind::AddrInUse.into()),
@@ -68,12 +68,12 @@ pub fn bind(directory: &Path) -> io::Result<UnixListener> {
     Ok(OwnedFd::from(socket).into())
 }
 
-pub fn connect(directory: &Path) -> io::Result<UnixStream> {
+pub(crate) fn connect(directory: &Path) -> io::Result<UnixStream> {
     UnixStream::connect(Address::within(directory)?.path)
 }
 
 /// Removes the file of a closed socket.
-pub fn remove(directory: &Path) {
+pub(crate) fn remove(directory: &Path) {
     let _ = fs::remove_file(directory.join(FILE_NAME));
 }
 

@@ -4,7 +4,7 @@ mod jwks;
 mod logins;
 mod overload;
 mod secrets;
-pub mod server;
+pub(crate) mod server;
 
 use troupemq_mqtt::ReasonCode;
 
@@ -24,12 +24,12 @@ fn config(authentication: &str) -> Config {
 }
 
 /// The client id is the user name.
-pub fn login(user: &str, password: &str) -> Options {
+pub(crate) fn login(user: &str, password: &str) -> Options {
     Options::v5(user).username(user).password(password)
 }
 
 /// The reason code of the CONNACK.
-pub async fn code(node: &Node, options: Options) -> ReasonCode {
+pub(crate) async fn code(node: &Node, options: Options) -> ReasonCode {
     match Client::try_connect(node.mqtt(), &options).await {
         Ok(_) => ReasonCode::Success,
         Err(ConnectError::Refused(connack)) => connack.reason_code,

@@ -21,14 +21,14 @@ struct State {
     open: AtomicUsize,
 }
 
-pub struct Server {
+pub(crate) struct Server {
     pub url: String,
     state: Arc<State>,
     accepting: JoinHandle<()>,
 }
 
 impl Server {
-    pub async fn start(respond: impl Fn(&Value) -> (u16, String) + Send + 'static) -> Self {
+    pub(crate) async fn start(respond: impl Fn(&Value) -> (u16, String) + Send + 'static) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}/auth", listener.local_addr().unwrap());
         let respond = Mutex::new(Box::new(respond) as Respond);
@@ -56,37 +56,37 @@ impl Server {
     }
 
     /// Answers all further requests in the same way.
-    pub fn always(&self, status: u16, body: impl ToString) {
+    pub(crate) fn always(&self, status: u16, body: impl ToString) {
         let body = body.to_string();
         self.respond(move |_| (status, body.clone()));
     }
 
     /// Decides the responses to all further requests. A request that is held keeps its response.
-    pub fn respond(&self, respond: impl Fn(&Value) -> (u16, String) + Send + 'static) {
+    pub(crate) fn respond(&self, respond: impl Fn(&Value) -> (u16, String) + Send + 'static) {
         *self.state.respond.lock().unwrap() = Box::new(respond);
     }
 
     /// Delays all responses while `is_held` is true.
-    pub fn hold(&self, is_held: bool) {
+    pub(crate) fn hold(&self, is_held: bool) {
         self.state.is_held.send_replace(is_held);
     }
 
     /// Makes each further response take this long.
-    pub fn delay(&self, delay: Duration) {
+    pub(crate) fn delay(&self, delay: Duration) {
         *self.state.delay.lock().unwrap() = delay;
     }
 
-    pub fn requests(&self) -> Vec<(String, Value)> {
+    pub(crate) fn requests(&self) -> Vec<(String, Value)> {
         self.state.requests.lock().unwrap().clone()
     }
 
     /// The requests that wait for their response.
-    pub fn open(&self) -> usize {
+    pub(crate) fn open(&self) -> usize {
         self.state.open.load(Ordering::SeqCst)
     }
 
     /// Closes the port.
-    pub async fn stop(self) {
+    pub(crate) async fn stop(self) {
         self.accepting.abort();
         assert!(self.accepting.await.is_err());
     }

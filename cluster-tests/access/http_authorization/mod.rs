@@ -119,7 +119,7 @@ fn by_first_level(request: &Value) -> (u16, String) {
     }
 }
 
-pub async fn wait_until_offline(api: &api::Api, key: &str) {
+pub(crate) async fn wait_until_offline(api: &api::Api, key: &str) {
     let path = format!("mqtt/clients/{}", api::encoded(key));
     let is_offline = async || (api.json(&path).await["client"]["connected"] == false).then_some(());
     wait::until_async("the client is offline", SOON, is_offline).await;

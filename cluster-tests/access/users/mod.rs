@@ -7,7 +7,7 @@ mod diagnosis;
 mod file_wills;
 mod generated;
 mod import;
-pub mod read_check;
+pub(crate) mod read_check;
 mod stored;
 mod stored_tenants;
 
@@ -22,7 +22,7 @@ use crate::harness::config::Config;
 use crate::harness::node::Node;
 
 /// Adds built-in users and the REST API. `authenticators` are further ones.
-pub fn enable_with(config: &mut Config, authenticators: &str) {
+pub(crate) fn enable_with(config: &mut Config, authenticators: &str) {
     let port = crate::harness::ports::reserve();
     config.more += &format!(
         "<security><authentication><built-in/>{authenticators}</authentication></security>"
@@ -33,7 +33,7 @@ pub fn enable_with(config: &mut Config, authenticators: &str) {
 }
 
 /// Adds `<users-without-prefix>` to the `<security>` of `config`.
-pub fn allow_without_prefix(config: &mut Config, users: &[&str]) {
+pub(crate) fn allow_without_prefix(config: &mut Config, users: &[&str]) {
     let names: Vec<_> = users
         .iter()
         .map(|user| format!("<name>{user}</name>"))
@@ -46,7 +46,7 @@ pub fn allow_without_prefix(config: &mut Config, users: &[&str]) {
 }
 
 /// Lets a user take the session of another, on a node whose `config` has `<security>`.
-pub fn share_sessions(config: &mut Config) {
+pub(crate) fn share_sessions(config: &mut Config) {
     let off = "<session-ownership><enabled>false</enabled></session-ownership></security>";
     config.more = config.more.replace("</security>", off);
 }
@@ -64,7 +64,7 @@ fn node(shape: impl FnOnce(&mut Config)) -> (Node, Api) {
     (node, api)
 }
 
-pub async fn put_role(api: &Api, id: &str, topics: &[&str]) {
+pub(crate) async fn put_role(api: &Api, id: &str, topics: &[&str]) {
     let permissions: Value = topics
         .iter()
         .map(|topic| json!({ "topic": topic }))
@@ -90,7 +90,7 @@ fn login(name: &str) -> Options {
     Options::v5(name).username(name).password("pw")
 }
 
-pub async fn connack(address: SocketAddr, options: &Options) -> ReasonCode {
+pub(crate) async fn connack(address: SocketAddr, options: &Options) -> ReasonCode {
     match Client::try_connect(address, options).await {
         Ok(client) => {
             client.disconnect().await;

@@ -153,10 +153,10 @@ async fn a_waiting_copy_of_an_event_is_checked_by_its_canonical_topic() {
 }
 
 /// A linear congruential generator, so that a seed names a sequence.
-pub struct Dice(pub u64);
+pub(crate) struct Dice(pub u64);
 
 impl Dice {
-    pub fn below(&mut self, bound: usize) -> usize {
+    pub(crate) fn below(&mut self, bound: usize) -> usize {
         self.0 = self
             .0
             .wrapping_mul(6_364_136_223_846_793_005)

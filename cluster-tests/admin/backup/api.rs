@@ -12,12 +12,12 @@ use crate::harness::node::Node;
 use crate::harness::script::{self, Running};
 use crate::harness::{ports, program, wait};
 
-pub const BACKUPS: &str = "/api/v1/management/backups";
-pub const FILES: &str = "/api/v1/management/files/backups";
+pub(crate) const BACKUPS: &str = "/api/v1/management/backups";
+pub(crate) const FILES: &str = "/api/v1/management/files/backups";
 const JOB: Duration = Duration::from_secs(300);
 
 /// Adds the REST API on a free port, and room for long queues.
-pub fn with_api(config: &mut Config) {
+pub(crate) fn with_api(config: &mut Config) {
     let listener = format!(
         "<http><port>{}</port><bind-address>127.0.0.1</bind-address></http>",
         ports::reserve()
@@ -27,14 +27,14 @@ pub fn with_api(config: &mut Config) {
     config.mqtt += "<queued-messages><max-queue-size>1000000</max-queue-size></queued-messages>";
 }
 
-pub fn lone_node(shape: impl FnOnce(&mut Config)) -> Node {
+pub(crate) fn lone_node(shape: impl FnOnce(&mut Config)) -> Node {
     let mut config = Config::default();
     with_api(&mut config);
     shape(&mut config);
     Node::ready(config)
 }
 
-pub fn port_of(node: &Node) -> u16 {
+pub(crate) fn port_of(node: &Node) -> u16 {
     node.config
         .more
         .split_once("<http><port>")
@@ -48,7 +48,7 @@ pub fn port_of(node: &Node) -> u16 {
 }
 
 /// Starts `troupemq backup`.
-pub fn command(node: &Node, arguments: &[&str]) -> Running {
+pub(crate) fn command(node: &Node, arguments: &[&str]) -> Running {
     let url = format!("http://127.0.0.1:{}", port_of(node));
     script::start(
         Command::new(program())
@@ -59,7 +59,7 @@ pub fn command(node: &Node, arguments: &[&str]) -> Running {
 }
 
 /// Returns the status and the body.
-pub fn request(node: &Node, method: &str, path: &str, body: &[u8]) -> (u16, Vec<u8>) {
+pub(crate) fn request(node: &Node, method: &str, path: &str, body: &[u8]) -> (u16, Vec<u8>) {
     let port = port_of(node);
     let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
     stream.set_read_timeout(Some(JOB)).unwrap();
@@ -90,7 +90,7 @@ pub fn request(node: &Node, method: &str, path: &str, body: &[u8]) -> (u16, Vec<
 }
 
 #[track_caller]
-pub fn json(node: &Node, method: &str, path: &str, body: &[u8], status: u16) -> Value {
+pub(crate) fn json(node: &Node, method: &str, path: &str, body: &[u8], status: u16) -> Value {
     let (found, body) = request(node, method, path, body);
     assert_eq!(
         found,
@@ -102,7 +102,7 @@ pub fn json(node: &Node, method: &str, path: &str, body: &[u8], status: u16) -> 
 }
 
 /// Waits for the end of a job, and returns the backup.
-pub fn finished(node: &Node, id: &str) -> Value {
+pub(crate) fn finished(node: &Node, id: &str) -> Value {
     wait::until("the job ends", JOB, || {
         let backup = json(node, "GET", &format!("{BACKUPS}/{id}"), b"", 200)["backup"].take();
         let is_running = backup["state"].as_str().unwrap().ends_with("IN_PROGRESS");
@@ -115,12 +115,12 @@ pub fn finished(node: &Node, id: &str) -> Value {
     })
 }
 
-pub fn id_of(backup: &Value) -> &str {
+pub(crate) fn id_of(backup: &Value) -> &str {
     backup["id"].as_str().unwrap()
 }
 
 #[track_caller]
-pub fn create(node: &Node) -> Value {
+pub(crate) fn create(node: &Node) -> Value {
     let started = json(node, "POST", BACKUPS, b"", 200)["backup"].take();
     assert!(
         started["state"] == "IN_PROGRESS" && started["bytes"].is_null(),
@@ -131,7 +131,7 @@ pub fn create(node: &Node) -> Value {
     backup
 }
 
-pub fn download(node: &Node, backup: &Value) -> Vec<u8> {
+pub(crate) fn download(node: &Node, backup: &Value) -> Vec<u8> {
     let (status, file) = request(node, "GET", &format!("{FILES}/{}", id_of(backup)), b"");
     assert_eq!(
         (status, file.len() as u64),
@@ -141,24 +141,24 @@ pub fn download(node: &Node, backup: &Value) -> Vec<u8> {
 }
 
 #[track_caller]
-pub fn upload(node: &Node, file: &[u8]) -> Value {
+pub(crate) fn upload(node: &Node, file: &[u8]) -> Value {
     json(node, "POST", FILES, file, 200)["backup"].take()
 }
 
-pub fn start_restore(node: &Node, id: &str) {
+pub(crate) fn start_restore(node: &Node, id: &str) {
     assert_eq!(
         json(node, "POST", &format!("{BACKUPS}/{id}"), b"", 200)["backup"]["state"],
         "RESTORE_IN_PROGRESS"
     );
 }
 
-pub fn try_restore(node: &Node, backup: &Value) -> Value {
+pub(crate) fn try_restore(node: &Node, backup: &Value) -> Value {
     start_restore(node, id_of(backup));
     finished(node, id_of(backup))
 }
 
 #[track_caller]
-pub fn restore(node: &Node, backup: &Value) -> Value {
+pub(crate) fn restore(node: &Node, backup: &Value) -> Value {
     let restored = try_restore(node, backup);
     assert_eq!(restored["state"], "RESTORE_COMPLETED", "{restored}");
     restored

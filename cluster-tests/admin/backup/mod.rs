@@ -1,6 +1,6 @@
 //! Backup and restore through the REST API.
 
-pub mod api;
+pub(crate) mod api;
 mod channels;
 mod cluster_large;
 mod contents;

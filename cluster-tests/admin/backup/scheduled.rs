@@ -16,7 +16,7 @@ fn list(node: &Node) -> Value {
 }
 
 /// The complete backups, newest first.
-pub fn completed(node: &Node) -> Vec<Value> {
+pub(crate) fn completed(node: &Node) -> Vec<Value> {
     list(node)["items"]
         .as_array()
         .unwrap()

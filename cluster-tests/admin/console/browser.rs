@@ -85,7 +85,7 @@ async fn passes(script: &str, api: SocketAddr, nodes: &mut [Node]) {
 }
 
 /// Runs a script to its successful end, and does to the nodes what it asks for.
-pub async fn drive(command: &mut Command, nodes: &mut [Node]) {
+pub(crate) async fn drive(command: &mut Command, nodes: &mut [Node]) {
     let mut script = command
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())

@@ -1,7 +1,7 @@
 //! Tests of the web console, the records behind it, and the commands that use the REST API.
 
 mod attention;
-pub mod browser;
+pub(crate) mod browser;
 mod cluster_events;
 mod commands;
 mod live;

@@ -30,7 +30,7 @@ const KUBERNETES: [(&str, &str, [&str; 2]); 2] = [
         ["{{ `", "` }}"],
     ),
 ];
-pub const FILES: [&str; 9] = [
+pub(crate) const FILES: [&str; 9] = [
     ALERTS,
     "config/monitoring/dashboard.json",
     "docs/monitoring.md",
@@ -55,13 +55,13 @@ const OPTIONAL: &[&str] = &[
 /// If set, the rule files are written instead of compared. `make alert-rules` sets it.
 const WRITE: &str = "TROUPEMQ_WRITE_ALERT_RULES";
 
-pub fn read(file: &str) -> String {
+pub(crate) fn read(file: &str) -> String {
     std::fs::read_to_string(repository().join(file))
         .unwrap_or_else(|error| panic!("{file}: {error}"))
 }
 
 /// Names of series in a text.
-pub fn series(text: &str) -> BTreeSet<&str> {
+pub(crate) fn series(text: &str) -> BTreeSet<&str> {
     let words = text.split(|c: char| !(c.is_ascii_alphanumeric() || c == '_'));
     // A trailing underscore marks a prefix, not a series.
     words
@@ -70,7 +70,7 @@ pub fn series(text: &str) -> BTreeSet<&str> {
 }
 
 /// The names that the node does not serve. A histogram's series have suffixes.
-pub fn unknown<'a>(named: &BTreeSet<&'a str>, served: &BTreeSet<&str>) -> Vec<&'a str> {
+pub(crate) fn unknown<'a>(named: &BTreeSet<&'a str>, served: &BTreeSet<&str>) -> Vec<&'a str> {
     let is_served =
         |name: &str| served.contains(name) || served.contains(format!("{name}_bucket").as_str());
     let is_optional = |name: &str| OPTIONAL.iter().any(|prefix| name.starts_with(prefix));

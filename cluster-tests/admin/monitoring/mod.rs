@@ -3,6 +3,6 @@
 mod cluster_prometheus;
 mod event_log;
 mod health;
-pub mod metrics;
+pub(crate) mod metrics;
 mod refused_reloads;
 mod statistics;

@@ -10,18 +10,18 @@ use crate::harness::node::Node;
 use crate::harness::script::run;
 use crate::harness::{SOON, program};
 
-pub const OPERATOR_TOKEN: &str = "operator-token-for-tests";
-pub const VIEWER_TOKEN: &str = "viewer-token-for-tests";
+pub(crate) const OPERATOR_TOKEN: &str = "operator-token-for-tests";
+pub(crate) const VIEWER_TOKEN: &str = "viewer-token-for-tests";
 
 /// `<rest-api>` with a listener on a free port.
-pub fn xml(inside: &str) -> String {
+pub(crate) fn xml(inside: &str) -> String {
     format!(
         "<rest-api><enabled>true</enabled><listeners><http><port>0</port></http></listeners>{inside}</rest-api>"
     )
 }
 
 /// The operator `ann` with this password, the viewer `bob` with `bobs-password`, and both tokens.
-pub fn auth(password: &str) -> String {
+pub(crate) fn auth(password: &str) -> String {
     format!(
         "<auth><users><user><name>ann</name><password>{password}</password><role>operator</role></user>\
          <user><name>bob</name><password>bobs-password</password></user></users>\
@@ -31,11 +31,11 @@ pub fn auth(password: &str) -> String {
 }
 
 /// Enables the API without logins.
-pub fn enable(config: &mut Config) {
+pub(crate) fn enable(config: &mut Config) {
     config.more += &xml("");
 }
 
-pub fn node(inside: &str) -> Node {
+pub(crate) fn node(inside: &str) -> Node {
     Node::ready(Config {
         more: xml(inside),
         ..Config::default()
@@ -43,7 +43,7 @@ pub fn node(inside: &str) -> Node {
 }
 
 /// Encodes a path segment or a query value.
-pub fn encoded(text: &str) -> String {
+pub(crate) fn encoded(text: &str) -> String {
     text.bytes()
         .map(|byte| {
             if byte.is_ascii_alphanumeric() {
@@ -55,14 +55,14 @@ pub fn encoded(text: &str) -> String {
         .collect()
 }
 
-pub fn http_client() -> reqwest::ClientBuilder {
+pub(crate) fn http_client() -> reqwest::ClientBuilder {
     let _already_installed =
         tokio_rustls::rustls::crypto::aws_lc_rs::default_provider().install_default();
     reqwest::Client::builder().no_proxy().timeout(SOON)
 }
 
 #[derive(Clone)]
-pub struct Api {
+pub(crate) struct Api {
     /// Scheme and authority.
     pub base: String,
     pub client: reqwest::Client,
@@ -72,7 +72,7 @@ pub struct Api {
 impl Api {
     /// A client for the first API listener in the node's start banner, with the node's own token if
     /// it has one.
-    pub fn of(node: &Node) -> Self {
+    pub(crate) fn of(node: &Node) -> Self {
         let url = |line: &str| {
             Some(
                 line.trim()
@@ -92,7 +92,7 @@ impl Api {
         }
     }
 
-    pub fn with_token(&self, token: &str) -> Self {
+    pub(crate) fn with_token(&self, token: &str) -> Self {
         Self {
             token: Some(token.to_owned()),
             ..self.clone()
@@ -100,7 +100,7 @@ impl Api {
     }
 
     /// `path` is below `/api/v1/`, unless it starts with a slash.
-    pub fn request(&self, method: Method, path: &str) -> RequestBuilder {
+    pub(crate) fn request(&self, method: Method, path: &str) -> RequestBuilder {
         let prefix = if path.starts_with('/') {
             ""
         } else {
@@ -112,34 +112,34 @@ impl Api {
         self.token.iter().fold(request, RequestBuilder::bearer_auth)
     }
 
-    pub async fn get(&self, path: &str) -> (u16, Value) {
+    pub(crate) async fn get(&self, path: &str) -> (u16, Value) {
         answer(self.request(Method::GET, path)).await
     }
 
     /// The body of a GET that must succeed.
-    pub async fn json(&self, path: &str) -> Value {
+    pub(crate) async fn json(&self, path: &str) -> Value {
         let (status, body) = self.get(path).await;
         assert_eq!(status, 200, "{path}: {body}");
         body
     }
 
-    pub async fn delete(&self, path: &str) -> (u16, Value) {
+    pub(crate) async fn delete(&self, path: &str) -> (u16, Value) {
         answer(self.request(Method::DELETE, path)).await
     }
 
-    pub async fn post(&self, path: &str, body: &Value) -> (u16, Value) {
+    pub(crate) async fn post(&self, path: &str, body: &Value) -> (u16, Value) {
         answer(self.request(Method::POST, path).json(body)).await
     }
 
     /// The body of a PUT that must succeed.
-    pub async fn put(&self, path: &str, body: &Value) -> Value {
+    pub(crate) async fn put(&self, path: &str, body: &Value) -> Value {
         let (status, body) = answer(self.request(Method::PUT, path).json(body)).await;
         assert_eq!(status, 200, "{path}: {body}");
         body
     }
 
     /// The items of all pages.
-    pub async fn all(&self, path: &str) -> Vec<Value> {
+    pub(crate) async fn all(&self, path: &str) -> Vec<Value> {
         let mut items = Vec::new();
         let mut path = path.to_owned();
         loop {
@@ -153,7 +153,7 @@ impl Api {
     }
 
     /// One text field of the items of all pages.
-    pub async fn texts(&self, path: &str, field: &str) -> Vec<String> {
+    pub(crate) async fn texts(&self, path: &str, field: &str) -> Vec<String> {
         self.all(path)
             .await
             .iter()
@@ -163,7 +163,7 @@ impl Api {
 
     /// The output of a `troupemq` command that uses this API and must succeed.
     #[track_caller]
-    pub fn command(&self, arguments: &[&str]) -> String {
+    pub(crate) fn command(&self, arguments: &[&str]) -> String {
         let token = self.token.iter().map(|token| ("TROUPEMQ_TOKEN", token));
         let finished = run(
             Command::new(program())
@@ -177,7 +177,7 @@ impl Api {
     }
 
     /// Downloads a zip file, and unpacks it with Python into names and texts.
-    pub async fn unzip(&self, path: &str) -> serde_json::Map<String, Value> {
+    pub(crate) async fn unzip(&self, path: &str) -> serde_json::Map<String, Value> {
         let response = self
             .request(Method::GET, path)
             .send()
@@ -204,7 +204,7 @@ impl Api {
 }
 
 /// The status, and the body or `null`.
-pub async fn answer(request: RequestBuilder) -> (u16, Value) {
+pub(crate) async fn answer(request: RequestBuilder) -> (u16, Value) {
     let response = request.send().await.expect("a response");
     (
         response.status().as_u16(),
@@ -214,7 +214,7 @@ pub async fn answer(request: RequestBuilder) -> (u16, Value) {
 
 /// Checks the status and a part of the detail of an error.
 #[track_caller]
-pub fn refused((status, body): (u16, Value), expected: u16, cause: &str) {
+pub(crate) fn refused((status, body): (u16, Value), expected: u16, cause: &str) {
     let detail = body["errors"][0]["detail"].as_str().unwrap_or_default();
     assert!(
         status == expected && detail.contains(cause) && body["errors"][0]["title"].is_string(),

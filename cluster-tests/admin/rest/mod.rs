@@ -1,7 +1,7 @@
 //! Tests of the REST API, its access control, and SIGHUP.
 
 mod access;
-pub mod api;
+pub(crate) mod api;
 mod bans;
 mod clients;
 mod findings;

@@ -46,7 +46,11 @@ async fn a_caller_on_loopback_needs_the_token_which_survives_a_restart() {
     let api = without_token(&node);
     refused(api.get("mqtt/retained").await, 401, &file);
     refused(api.post("management/backups", &json!({})).await, 401, &file);
-    refused(api.with_token("wrong").get("mqtt/retained").await, 401, &file);
+    refused(
+        api.with_token("wrong").get("mqtt/retained").await,
+        401,
+        &file,
+    );
     refused(api.get("auth/local-node").await, 401, &file);
     assert_eq!(api.get("health/liveness").await.0, 200);
 

@@ -31,7 +31,7 @@ const ASKS: Duration = Duration::from_millis(250);
 const ASKED_FOR: Duration = Duration::from_secs(5);
 
 /// One client id and its side of the session.
-pub struct RecordedClient {
+pub(crate) struct RecordedClient {
     pub id: String,
     options: Options,
     addresses: Vec<SocketAddr>,
@@ -53,7 +53,7 @@ pub struct RecordedClient {
 }
 
 impl RecordedClient {
-    pub fn new(
+    pub(crate) fn new(
         options: Options,
         addresses: Vec<SocketAddr>,
         recorder: &Recorder,
@@ -81,25 +81,25 @@ impl RecordedClient {
     }
 
     /// Has the client's lifecycle events verified.
-    pub fn numbered(mut self) -> Self {
+    pub(crate) fn numbered(mut self) -> Self {
         self.numbered = true;
         self
     }
 
     /// Gives the client a will without delay.
-    pub fn with_will(mut self) -> Self {
+    pub(crate) fn with_will(mut self) -> Self {
         self.with_will = true;
         self
     }
 
     /// Has the publisher miss some acknowledgements, so that it sends stored messages again.
-    pub fn interrupted(mut self) -> Self {
+    pub(crate) fn interrupted(mut self) -> Self {
         self.interrupted = true;
         self
     }
 
     /// Returns the client, reconnecting to any node for as long as it takes.
-    pub async fn client(&mut self) -> &mut Client {
+    pub(crate) async fn client(&mut self) -> &mut Client {
         while self.client.is_none() {
             self.attempt().await;
         }
@@ -152,14 +152,14 @@ impl RecordedClient {
     }
 
     /// Closes the socket without DISCONNECT.
-    pub fn drop_connection(&mut self) {
+    pub(crate) fn drop_connection(&mut self) {
         if let Some((client, connection_log)) = self.client.take() {
             connection_log.dropped();
             self.session = client.into_session();
         }
     }
 
-    pub async fn disconnect(&mut self) {
+    pub(crate) async fn disconnect(&mut self) {
         if let Some((client, connection_log)) = self.client.take() {
             self.session = client.disconnect().await;
             connection_log.dropped();
@@ -200,13 +200,13 @@ impl RecordedClient {
             .unacknowledged()
     }
 
-    pub async fn subscribe(&mut self, filter: &str, qos: QoS) {
+    pub(crate) async fn subscribe(&mut self, filter: &str, qos: QoS) {
         let code = self.client().await.subscribe(filter, qos).await;
         assert!(!code.is_error(), "{filter} is refused with {code:?}");
     }
 
     /// Publishes numbers until stopped, and waits for all acknowledgements.
-    pub async fn publish_numbers(
+    pub(crate) async fn publish_numbers(
         mut self,
         topic: String,
         qos: QoS,
@@ -266,7 +266,7 @@ impl RecordedClient {
     }
 
     /// Receives messages until stopped. If `roam` is set, reconnects at about that interval.
-    pub async fn receive(mut self, roam: Option<Duration>, stop: watch::Receiver<bool>) {
+    pub(crate) async fn receive(mut self, roam: Option<Duration>, stop: watch::Receiver<bool>) {
         let mut heard = Instant::now();
         let mut asked = false;
         let mut moves_at = self.next_move(roam);
@@ -313,7 +313,7 @@ impl RecordedClient {
     }
 
     /// Repeatedly connects, waits, and disconnects in a random way, until stopped.
-    pub async fn come_and_go(mut self, mut stop: watch::Receiver<bool>) {
+    pub(crate) async fn come_and_go(mut self, mut stop: watch::Receiver<bool>) {
         while !*stop.borrow() {
             self.attempt().await;
             if self.client.is_none() {

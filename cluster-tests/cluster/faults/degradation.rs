@@ -5,7 +5,7 @@ use super::kit::{others, swap_shard_leaders};
 use super::net::NODES;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Degradation {
+pub(crate) enum Degradation {
     /// No flush of the node returns.
     StalledDisk,
     /// A stalled disk, and then an election in each shard that another node leads. The node cannot
@@ -19,7 +19,7 @@ pub enum Degradation {
 
 impl Islands {
     /// Starts a fault, which lasts until `restore`.
-    pub fn degrade(&self, node: usize, how: Degradation) {
+    pub(crate) fn degrade(&self, node: usize, how: Degradation) {
         match how {
             Degradation::StalledDisk => self.disks.stall(node),
             Degradation::Lag => {
@@ -37,7 +37,7 @@ impl Islands {
     }
 
     /// Restores all links and disks.
-    pub fn restore(&self) {
+    pub(crate) fn restore(&self) {
         self.net.heal();
         (0..NODES).for_each(|node| self.disks.restore(node));
     }

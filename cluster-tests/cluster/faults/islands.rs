@@ -12,9 +12,9 @@ use crate::harness::trio::{Trio, alive};
 
 /// Timeout for recovery after a fault. The documented times are a few seconds, but the machine may
 /// be busy.
-pub const WHOLE: Duration = Duration::from_secs(60);
+pub(crate) const WHOLE: Duration = Duration::from_secs(60);
 
-pub struct Islands {
+pub(crate) struct Islands {
     /// Declared before the network, so that the processes exit before their namespaces are removed.
     pub trio: Trio,
     pub net: Net,
@@ -24,19 +24,19 @@ pub struct Islands {
 impl Islands {
     /// Starts three nodes and waits until they are ready. If namespaces are not permitted, records
     /// the skip and returns `None`.
-    pub fn ready(test: &str, seed: u64, shape: impl Fn(&mut Config)) -> Option<Self> {
+    pub(crate) fn ready(test: &str, seed: u64, shape: impl Fn(&mut Config)) -> Option<Self> {
         let mut islands = Self::new(test, seed, shape)?;
         islands.trio.start_all();
         Some(islands)
     }
 
     /// Like `ready`, without starting the nodes.
-    pub fn new(test: &str, seed: u64, shape: impl Fn(&mut Config)) -> Option<Self> {
+    pub(crate) fn new(test: &str, seed: u64, shape: impl Fn(&mut Config)) -> Option<Self> {
         Self::with_weight(Weight::Cluster, test, seed, shape)
     }
 
     /// Like `new`, with another share of the machine.
-    pub fn with_weight(
+    pub(crate) fn with_weight(
         weight: Weight,
         test: &str,
         seed: u64,
@@ -85,7 +85,7 @@ impl Islands {
     }
 
     /// Waits until all three nodes serve and see each other. On timeout, describes what is missing.
-    pub fn whole_again(&self) -> Result<Duration, String> {
+    pub(crate) fn whole_again(&self) -> Result<Duration, String> {
         let began = Instant::now();
         loop {
             let states: Vec<(bool, u64)> = self

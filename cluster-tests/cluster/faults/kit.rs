@@ -15,18 +15,18 @@ use crate::harness::{SOON, wait};
 
 /// Which node leads each shard.
 #[derive(Debug, PartialEq)]
-pub struct Leaders(BTreeMap<String, usize>);
+pub(crate) struct Leaders(BTreeMap<String, usize>);
 
 impl Leaders {
     /// Waits until every group has a leader.
-    pub fn of(trio: &Trio, ask: usize) -> Self {
+    pub(crate) fn of(trio: &Trio, ask: usize) -> Self {
         wait::until("every shard has a leader", SOON, || {
             let groups: BTreeMap<String, usize> = leaders(&trio.nodes[ask])?.into_iter().collect();
             (groups.len() == usize::from(shards(&trio.nodes[ask])?) + 1).then_some(Self(groups))
         })
     }
 
-    pub fn of_key(&self, key: &str) -> usize {
+    pub(crate) fn of_key(&self, key: &str) -> usize {
         self.0[&shard_among(key, self.shards()).to_string()]
     }
 
@@ -36,7 +36,7 @@ impl Leaders {
 
     /// A client id with this prefix whose shard `node` leads. If the node leads none, the first id
     /// with the prefix.
-    pub fn client_of(&self, node: usize, prefix: &str) -> String {
+    pub(crate) fn client_of(&self, node: usize, prefix: &str) -> String {
         let name = |salt| format!("{prefix}-{salt}");
         (0..200)
             .map(name)
@@ -46,12 +46,12 @@ impl Leaders {
 }
 
 /// The two nodes other than `node`.
-pub fn others(node: usize) -> [usize; 2] {
+pub(crate) fn others(node: usize) -> [usize; 2] {
     [(node + 1) % NODES, (node + 2) % NODES]
 }
 
 /// Runs `cluster transfer-leadership` for one group on the node `on`.
-pub fn transfer(trio: &Trio, on: usize, group: &str, to: usize) -> Finished {
+pub(crate) fn transfer(trio: &Trio, on: usize, group: &str, to: usize) -> Finished {
     trio.nodes[on].admin(&[
         "transfer-leadership",
         "--to",
@@ -62,7 +62,7 @@ pub fn transfer(trio: &Trio, on: usize, group: &str, to: usize) -> Finished {
 }
 
 /// A client id or topic with this prefix that belongs to the shard, if there are several.
-pub fn key_in_shard(shard: u16, prefix: &str) -> String {
+pub(crate) fn key_in_shard(shard: u16, prefix: &str) -> String {
     let mut keys = (0..10_000).map(|salt| format!("{prefix}-{salt}"));
     keys.find(|key| shard_of(key) == shard)
         .expect("keys are spread over all shards")
@@ -70,7 +70,7 @@ pub fn key_in_shard(shard: u16, prefix: &str) -> String {
 
 /// Gives `meta` to one node, and the shards to `shards` in turn. The balancer leaves a group alone
 /// after a transfer, so a group that is in place already is moved away and back.
-pub fn place_leaders(trio: &Trio, meta: usize, shards: &[usize]) {
+pub(crate) fn place_leaders(trio: &Trio, meta: usize, shards: &[usize]) {
     let move_to = |group: &str, to: usize| {
         let what = format!("{} leads group {group}", trio.nodes[to].name);
         wait::until(&what, 3 * SOON, || {
@@ -91,7 +91,7 @@ pub fn place_leaders(trio: &Trio, meta: usize, shards: &[usize]) {
 
 /// Asks for each shard that one of two nodes leads to be transferred to the other. Returns the
 /// number of transfers that succeeded.
-pub fn swap_shard_leaders(trio: &Trio, [a, b]: [usize; 2]) -> usize {
+pub(crate) fn swap_shard_leaders(trio: &Trio, [a, b]: [usize; 2]) -> usize {
     let groups = leaders(&trio.nodes[a]).unwrap_or_default();
     let shards = groups
         .iter()
@@ -112,7 +112,7 @@ pub fn swap_shard_leaders(trio: &Trio, [a, b]: [usize; 2]) -> usize {
 }
 
 /// Resumes a session on the first of `nodes` that accepts it, retrying while groups have no leader.
-pub async fn resume(
+pub(crate) async fn resume(
     trio: &Trio,
     nodes: &[usize],
     options: &Options,
@@ -138,7 +138,7 @@ pub async fn resume(
 }
 
 /// Collects messages up to the one with payload `last`, and any that follow within `then`.
-pub async fn until_text(
+pub(crate) async fn until_text(
     client: &mut Client,
     last: &str,
     then: Duration,
@@ -153,7 +153,7 @@ pub async fn until_text(
 }
 
 /// Collects messages until none arrives for `silence`.
-pub async fn texts_within(client: &mut Client, silence: Duration) -> Vec<String> {
+pub(crate) async fn texts_within(client: &mut Client, silence: Duration) -> Vec<String> {
     messages_within(client, silence)
         .await
         .iter()
@@ -161,7 +161,7 @@ pub async fn texts_within(client: &mut Client, silence: Duration) -> Vec<String>
         .collect()
 }
 
-pub async fn messages_within(client: &mut Client, silence: Duration) -> Vec<Publish> {
+pub(crate) async fn messages_within(client: &mut Client, silence: Duration) -> Vec<Publish> {
     let mut messages = Vec::new();
     while let Ok(message) = client.try_message(silence).await {
         messages.push(message);
@@ -170,7 +170,7 @@ pub async fn messages_within(client: &mut Client, silence: Duration) -> Vec<Publ
 }
 
 /// Asserts that a message published on each node reaches a subscriber on each node.
-pub async fn everybody_hears_everybody(trio: &Trio, round: &str) {
+pub(crate) async fn everybody_hears_everybody(trio: &Trio, round: &str) {
     let mut subscribers = Vec::new();
     for node in 0..3 {
         let options = Options::v5(&format!("hears-{round}-{node}"));
@@ -211,7 +211,7 @@ pub async fn everybody_hears_everybody(trio: &Trio, round: &str) {
 }
 
 /// Tries to connect once, with a timeout.
-pub async fn connect_within(
+pub(crate) async fn connect_within(
     trio: &Trio,
     node: usize,
     options: &Options,

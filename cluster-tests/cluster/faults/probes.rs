@@ -20,7 +20,7 @@ const PACE: Duration = Duration::from_millis(300);
 const WINDOW: usize = 32;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Request {
+pub(crate) enum Request {
     Subscribe,
     /// A retained QoS 1 message.
     Retain,
@@ -30,11 +30,11 @@ pub enum Request {
 }
 
 impl Request {
-    pub const ALL: [Self; 4] = [Self::Subscribe, Self::Retain, Self::Store, Self::Connect];
+    pub(crate) const ALL: [Self; 4] = [Self::Subscribe, Self::Retain, Self::Store, Self::Connect];
 }
 
 /// A client whose requests all go to one shard.
-pub struct Probe {
+pub(crate) struct Probe {
     request: Request,
     address: SocketAddr,
     /// The client id and the topic.
@@ -44,7 +44,12 @@ pub struct Probe {
 }
 
 impl Probe {
-    pub async fn connect(address: SocketAddr, request: Request, shard: u16, prefix: &str) -> Self {
+    pub(crate) async fn connect(
+        address: SocketAddr,
+        request: Request,
+        shard: u16,
+        prefix: &str,
+    ) -> Self {
         let key = key_in_shard(shard, &format!("{prefix}-{request:?}-{shard}"));
         if request == Request::Store {
             leave_subscribed(address, &key).await;
@@ -64,7 +69,7 @@ impl Probe {
     }
 
     /// Sends one request, and returns how long its positive response took.
-    pub async fn time(&mut self) -> Result<Duration, String> {
+    pub(crate) async fn time(&mut self) -> Result<Duration, String> {
         self.sent += 1;
         let began = Instant::now();
         let message = publish(&self.key, b"probe", QoS::AtLeastOnce);
@@ -121,7 +126,7 @@ impl Probe {
 
 /// What one probe saw.
 #[derive(Debug)]
-pub struct Report {
+pub(crate) struct Report {
     pub request: Request,
     pub key: String,
     pub waits: Vec<Duration>,
@@ -130,14 +135,14 @@ pub struct Report {
 }
 
 /// One running probe for each kind of request and each of up to three shards.
-pub struct Probes {
+pub(crate) struct Probes {
     stop: watch::Sender<bool>,
     running: JoinSet<Report>,
 }
 
 impl Probes {
     /// Spreads the probes over `addresses`.
-    pub async fn start(addresses: &[SocketAddr]) -> Self {
+    pub(crate) async fn start(addresses: &[SocketAddr]) -> Self {
         let (stop, stopped) = watch::channel(false);
         let mut running = JoinSet::new();
         for request in Request::ALL {
@@ -153,7 +158,7 @@ impl Probes {
     }
 
     /// Waits for the requests in progress, prints the times, and asserts that no request failed.
-    pub async fn finish(self, scenario: &str) -> Vec<Report> {
+    pub(crate) async fn finish(self, scenario: &str) -> Vec<Report> {
         self.stop.send_replace(true);
         let reports = self.running.join_all().await;
         for request in Request::ALL {
@@ -181,7 +186,7 @@ impl Probes {
 }
 
 impl Report {
-    pub fn second_longest(&self) -> Option<Duration> {
+    pub(crate) fn second_longest(&self) -> Option<Duration> {
         let mut waits = self.waits.clone();
         waits.sort();
         waits.into_iter().nth_back(1)
@@ -189,7 +194,7 @@ impl Report {
 }
 
 /// Leaves an offline session with the client id `key`, subscribed to the topic `key`.
-pub async fn leave_subscribed(address: SocketAddr, key: &str) {
+pub(crate) async fn leave_subscribed(address: SocketAddr, key: &str) {
     let mut subscriber = Client::connect(address, &Options::v5(key).persistent()).await;
     subscriber.subscribe(key, QoS::AtLeastOnce).await;
     subscriber.disconnect().await;
@@ -197,7 +202,7 @@ pub async fn leave_subscribed(address: SocketAddr, key: &str) {
 
 /// Publishes QoS 1 messages that start with their number, `pace` apart, until `until`. Returns
 /// their count once all are acknowledged.
-pub async fn load(
+pub(crate) async fn load(
     mut client: Client,
     topic: String,
     size_bytes: usize,
@@ -230,7 +235,7 @@ pub async fn load(
 }
 
 /// Waits until at most `left` of the client's messages are unacknowledged.
-pub async fn acknowledged_but(client: &mut Client, left: usize) -> Result<(), Gone> {
+pub(crate) async fn acknowledged_but(client: &mut Client, left: usize) -> Result<(), Gone> {
     while client.session.unacknowledged() > left {
         client.step(SOON).await?;
     }

@@ -9,7 +9,7 @@ use super::random::Random;
 
 /// Selects a node by its current role.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Role {
+pub(crate) enum Role {
     /// Where a publisher is connected.
     OfPublisher,
     /// Where a subscriber is connected.
@@ -21,7 +21,7 @@ pub enum Role {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub enum Step {
+pub(crate) enum Step {
     /// SIGKILL, and a restart after the duration.
     Kill(Role, Duration),
     /// Kills two nodes, leaving one alone for the duration.
@@ -54,7 +54,7 @@ impl fmt::Display for Step {
 
 /// A fault of either family.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub enum Action {
+pub(crate) enum Action {
     Outage(Step),
     Degrade(Role, Degradation, Duration),
 }
@@ -79,14 +79,14 @@ const ROLES: [Role; 5] = [
 const MOMENTS_MS: [u64; 8] = [5, 50, 200, 500, 1_000, 1_500, 2_500, 4_000];
 
 /// Draws `steps` faults, each with the pause before it.
-pub fn draw(random: &mut Random, steps: usize) -> Vec<(Duration, Step)> {
+pub(crate) fn draw(random: &mut Random, steps: usize) -> Vec<(Duration, Step)> {
     (0..steps)
         .map(|_| (Duration::from_millis(random.below(2_000)), step(random)))
         .collect()
 }
 
 /// Like `draw`, with about half of the faults replaced by degradations.
-pub fn draw_mixed(random: &mut Random, steps: usize) -> Vec<(Duration, Action)> {
+pub(crate) fn draw_mixed(random: &mut Random, steps: usize) -> Vec<(Duration, Action)> {
     let outages = draw(random, steps);
     let mix = |(pause, step)| {
         (

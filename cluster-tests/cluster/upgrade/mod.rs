@@ -44,17 +44,17 @@ const VERSION_RAISED: Duration = Duration::from_secs(150);
 const VOTES_AGAIN: Duration = Duration::from_secs(60);
 const BACKUP: &str = "cluster.backup";
 
-pub fn fixture(name: &str) -> PathBuf {
+pub(crate) fn fixture(name: &str) -> PathBuf {
     repository().join("cluster-tests/fixtures").join(name)
 }
 
 /// The shards of the fixtures before `f9ac5ac6`.
-pub fn six_shards(config: &mut Config) {
+pub(crate) fn six_shards(config: &mut Config) {
     config.cluster.as_mut().expect("a cluster").shards = 6;
 }
 
 /// A session that outlives the fixture.
-pub fn lasting(client_id: &str) -> Options {
+pub(crate) fn lasting(client_id: &str) -> Options {
     Options::v5(client_id).clean_start(false).expiry(u32::MAX)
 }
 
@@ -443,7 +443,7 @@ fn backup(program: &Path, node: &Node) -> Command {
 }
 
 /// Starts the nodes on the directories of a fixture.
-pub fn start_from(name: &str, trio: &mut Trio) {
+pub(crate) fn start_from(name: &str, trio: &mut Trio) {
     for node in &trio.nodes {
         unpack(name, node);
         let checked = storage(&["check"], node);
@@ -455,7 +455,7 @@ pub fn start_from(name: &str, trio: &mut Trio) {
     trio.start_all();
 }
 
-pub fn unpack(name: &str, node: &Node) {
+pub(crate) fn unpack(name: &str, node: &Node) {
     let archive = fixture(name).join(format!("{}.tar.gz", node.name));
     fs::create_dir_all(node.data()).unwrap();
     tool(
@@ -468,7 +468,7 @@ pub fn unpack(name: &str, node: &Node) {
 }
 
 /// `troupemq storage ..` for a node that is stopped.
-pub fn storage(arguments: &[&str], node: &Node) -> Finished {
+pub(crate) fn storage(arguments: &[&str], node: &Node) -> Finished {
     script::run(
         Command::new(program())
             .arg("storage")
@@ -481,7 +481,7 @@ pub fn storage(arguments: &[&str], node: &Node) -> Finished {
 
 /// Waits until a node that was filled again is a voter of every group: until then the others alone
 /// make the majorities.
-pub fn votes_again(asked: &Node, name: &str) {
+pub(crate) fn votes_again(asked: &Node, name: &str) {
     wait::until(&format!("{name} votes again"), VOTES_AGAIN, || {
         let finished = script::run(
             Command::new(program())
@@ -567,7 +567,7 @@ async fn make_the_fixture() {
 }
 
 /// Archives the data directory of a node that has ended.
-pub fn pack(node: &Node, folder: &Path) {
+pub(crate) fn pack(node: &Node, folder: &Path) {
     for file in ["lock", "ballast"] {
         let path = node.data().join(file);
         if path.exists() {
@@ -587,7 +587,7 @@ pub fn pack(node: &Node, folder: &Path) {
     );
 }
 
-pub fn old_program() -> PathBuf {
+pub(crate) fn old_program() -> PathBuf {
     let path = std::env::var_os("TROUPEMQ_OLD_BIN")
         .map(PathBuf::from)
         .filter(|path| Path::exists(path));

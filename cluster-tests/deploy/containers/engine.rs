@@ -16,7 +16,7 @@ use crate::harness::script::{Finished, run};
 use crate::harness::{program, repository};
 
 /// The image that contains the program under test.
-pub const IMAGE: &str = "troupemq:test";
+pub(crate) const IMAGE: &str = "troupemq:test";
 /// Timeout for the engine to start.
 const START: Duration = Duration::from_secs(20);
 /// Timeout for a Docker command, including a container's grace period.
@@ -39,14 +39,14 @@ wait "$engine"
 rm -rf "$home"
 "#;
 
-pub struct Engine {
+pub(crate) struct Engine {
     home: PathBuf,
     keeper: Child,
 }
 
 /// The shared engine of this test run, with the image built. If none can be started, records the
 /// skip and returns `None`.
-pub fn engine(test: &str) -> Option<&'static Engine> {
+pub(crate) fn engine(test: &str) -> Option<&'static Engine> {
     static ENGINE: OnceLock<Result<Engine, String>> = OnceLock::new();
     let engine = ENGINE.get_or_init(|| {
         permitted()?;
@@ -67,7 +67,7 @@ pub fn engine(test: &str) -> Option<&'static Engine> {
 }
 
 /// Prints why a test is skipped, and records it for the summary.
-pub fn skip(test: &str, reason: &str) {
+pub(crate) fn skip(test: &str, reason: &str) {
     eprintln!("SKIPPED {test}: {reason}");
     note(test, "skipped", &format!("{test}: {reason}\n"));
 }
@@ -121,7 +121,7 @@ fn path() -> String {
 }
 
 /// Looks a program up as a shell does.
-pub fn find(command: &str) -> Option<PathBuf> {
+pub(crate) fn find(command: &str) -> Option<PathBuf> {
     path()
         .split(':')
         .map(|folder| Path::new(folder).join(command))
@@ -130,7 +130,7 @@ pub fn find(command: &str) -> Option<PathBuf> {
 
 impl Engine {
     /// Starts an engine with a storage driver that works on this host.
-    pub fn start() -> Result<Self, String> {
+    pub(crate) fn start() -> Result<Self, String> {
         let mut reasons = Vec::new();
         for driver in ["overlay2", "vfs"] {
             match Self::start_with(driver) {
@@ -191,7 +191,7 @@ impl Engine {
     }
 
     /// Stops the engine and waits for the cleanup.
-    pub fn end(mut self) -> PathBuf {
+    pub(crate) fn end(mut self) -> PathBuf {
         drop(self.keeper.stdin.take());
         self.keeper.wait().expect("the keeper ends");
         self.home.clone()
@@ -218,7 +218,7 @@ impl Engine {
     }
 
     /// Builds an image from a folder with a self-contained Dockerfile.
-    pub fn build_plain(&self, folder: &str, tag: &str) {
+    pub(crate) fn build_plain(&self, folder: &str, tag: &str) {
         let mut command = Command::new("docker");
         command
             .args(["build", "--quiet", "--tag", tag, folder])
@@ -236,11 +236,11 @@ impl Engine {
         );
     }
 
-    pub fn host(&self) -> String {
+    pub(crate) fn host(&self) -> String {
         format!("unix://{}/d.sock", self.home.display())
     }
 
-    pub fn try_docker(&self, arguments: &[&str]) -> Finished {
+    pub(crate) fn try_docker(&self, arguments: &[&str]) -> Finished {
         run(
             Command::new("docker")
                 .args(arguments)
@@ -252,7 +252,7 @@ impl Engine {
 
     /// Runs a Docker command that must succeed. Returns its output without the trailing newline.
     #[track_caller]
-    pub fn docker(&self, arguments: &[&str]) -> String {
+    pub(crate) fn docker(&self, arguments: &[&str]) -> String {
         let finished = self.try_docker(arguments);
         assert_eq!(
             finished.code,
@@ -265,7 +265,7 @@ impl Engine {
     }
 
     /// Creates a /24 network and returns its prefix, such as `10.176.3.`.
-    pub fn network(&self, name: &str) -> String {
+    pub(crate) fn network(&self, name: &str) -> String {
         static NEXT: AtomicU8 = AtomicU8::new(0);
         for _ in 0..u8::MAX {
             // Skip subnets that are already in use.
@@ -293,13 +293,13 @@ impl Engine {
     }
 
     /// The output of a container.
-    pub fn logs(&self, container: &str) -> String {
+    pub(crate) fn logs(&self, container: &str) -> String {
         let finished = self.try_docker(&["logs", container]);
         finished.stdout + &finished.stderr
     }
 
     /// The address of a container in a network.
-    pub fn address(&self, container: &str, network: &str) -> std::net::Ipv4Addr {
+    pub(crate) fn address(&self, container: &str, network: &str) -> std::net::Ipv4Addr {
         let format = format!("{{{{(index .NetworkSettings.Networks \"{network}\").IPAddress}}}}");
         let text = self.docker(&["inspect", "--format", &format, container]);
         text.parse()

@@ -10,7 +10,7 @@ const HEADER: usize = 12;
 const TYPE_A: u16 = 1;
 const NAME_ERROR: u8 = 3;
 
-pub struct NameServer {
+pub(crate) struct NameServer {
     pub addresses: Arc<Mutex<Vec<Ipv4Addr>>>,
     /// The number of queries for the name so far.
     pub asked: Arc<AtomicUsize>,
@@ -19,7 +19,7 @@ pub struct NameServer {
 
 impl NameServer {
     /// Listens on port 53 of a local address, and delays each answer by `late`.
-    pub fn start(at: Ipv4Addr, name: &str, late: Duration) -> Self {
+    pub(crate) fn start(at: Ipv4Addr, name: &str, late: Duration) -> Self {
         let socket = UdpSocket::bind((at, 53))
             .unwrap_or_else(|error| panic!("no name server on {at}:53: {error}"));
         socket

@@ -12,14 +12,14 @@ use crate::harness::script::Finished;
 use crate::harness::{http, wait};
 
 /// The target for a new or restarted cluster is 10 s. A debug build on a busy machine takes longer.
-pub const READY: Duration = Duration::from_secs(45);
+pub(crate) const READY: Duration = Duration::from_secs(45);
 const HTTP_PORT: u16 = 8080;
-pub const MQTT_PORT: u16 = 1883;
+pub(crate) const MQTT_PORT: u16 = 1883;
 
 /// The addresses of the running pods by index.
-pub type Places = Mutex<BTreeMap<usize, Ipv4Addr>>;
+pub(crate) type Places = Mutex<BTreeMap<usize, Ipv4Addr>>;
 
-pub struct Pods {
+pub(crate) struct Pods {
     pub engine: &'static Engine,
     /// The prefix of the pod names. It also resolves to all pods, like a headless service.
     pub name: String,
@@ -35,7 +35,7 @@ pub struct Pods {
 
 impl Pods {
     /// Creates the network, without pods. Returns `None` if the test is skipped.
-    pub fn new(test: &str, name: &str, weight: Weight) -> Option<Self> {
+    pub(crate) fn new(test: &str, name: &str, weight: Weight) -> Option<Self> {
         let permit = acquire(weight);
         let engine = super::engine::engine(test)?;
         let prefix = engine.network(name);
@@ -52,14 +52,14 @@ impl Pods {
     }
 
     /// Starts `count` pods at once with empty volumes, and waits until all are ready.
-    pub fn ready(test: &str, name: &str, weight: Weight, count: usize) -> Option<Self> {
+    pub(crate) fn ready(test: &str, name: &str, weight: Weight, count: usize) -> Option<Self> {
         let pods = Self::new(test, name, weight)?;
         pods.start_all(0..count, count);
         pods.wait_ready(0..count);
         Some(pods)
     }
 
-    pub fn pod(&self, index: usize) -> String {
+    pub(crate) fn pod(&self, index: usize) -> String {
         format!("{}-{index}", self.name)
     }
 
@@ -68,12 +68,12 @@ impl Pods {
     }
 
     /// The network's address prefix, such as `10.176.3.`.
-    pub fn prefix(&self) -> &str {
+    pub(crate) fn prefix(&self) -> &str {
         &self.prefix
     }
 
     /// Starts a pod at a new address. `expected` is its `expected-nodes` setting.
-    pub fn start(&self, index: usize, expected: usize) {
+    pub(crate) fn start(&self, index: usize, expected: usize) {
         let pod = self.pod(index);
         let address = self.unused_address();
         let data = format!("{}:/opt/hivemq/data", self.volume(index));
@@ -119,7 +119,7 @@ impl Pods {
         self.places.lock().expect("no panic").insert(index, address);
     }
 
-    pub fn start_all(&self, indices: impl IntoIterator<Item = usize>, expected: usize) {
+    pub(crate) fn start_all(&self, indices: impl IntoIterator<Item = usize>, expected: usize) {
         std::thread::scope(|scope| {
             for index in indices {
                 scope.spawn(move || self.start(index, expected));
@@ -127,7 +127,7 @@ impl Pods {
         });
     }
 
-    pub fn unused_address(&self) -> Ipv4Addr {
+    pub(crate) fn unused_address(&self) -> Ipv4Addr {
         let last = self.next_address.fetch_add(1, Ordering::Relaxed);
         format!("{}{last}", self.prefix)
             .parse()
@@ -135,7 +135,7 @@ impl Pods {
     }
 
     /// Sends SIGKILL to these pods at once and removes them.
-    pub fn kill(&self, indices: impl IntoIterator<Item = usize>) {
+    pub(crate) fn kill(&self, indices: impl IntoIterator<Item = usize>) {
         let indices: Vec<usize> = indices.into_iter().collect();
         let names: Vec<String> = indices.iter().map(|index| self.pod(*index)).collect();
         let mut arguments = vec!["kill"];
@@ -151,39 +151,39 @@ impl Pods {
     }
 
     /// Deletes the volume of a removed pod.
-    pub fn lose_volume(&self, index: usize) {
+    pub(crate) fn lose_volume(&self, index: usize) {
         self.engine.docker(&["volume", "rm", &self.volume(index)]);
     }
 
-    pub fn address(&self, index: usize) -> Ipv4Addr {
+    pub(crate) fn address(&self, index: usize) -> Ipv4Addr {
         let places = self.places.lock().expect("no panic");
         *places
             .get(&index)
             .unwrap_or_else(|| panic!("{} does not run", self.pod(index)))
     }
 
-    pub fn mqtt(&self, index: usize) -> SocketAddr {
+    pub(crate) fn mqtt(&self, index: usize) -> SocketAddr {
         (self.address(index), MQTT_PORT).into()
     }
 
     /// `troupemq` with these arguments, in the pod.
-    pub fn exec(&self, index: usize, arguments: &[&str]) -> Finished {
+    pub(crate) fn exec(&self, index: usize, arguments: &[&str]) -> Finished {
         let pod = self.pod(index);
         self.engine
             .try_docker(&[&["exec", &pod, "troupemq"][..], arguments].concat())
     }
 
-    pub fn is_ready(&self, index: usize) -> bool {
+    pub(crate) fn is_ready(&self, index: usize) -> bool {
         probe(self.address(index), "readiness").is_some_and(|(status, _)| status == 200)
     }
 
-    pub fn is_alive(&self, index: usize) -> bool {
+    pub(crate) fn is_alive(&self, index: usize) -> bool {
         probe(self.address(index), "liveness").is_some_and(|(status, _)| status == 200)
     }
 
     /// Waits until these pods are ready, and returns how long that took.
     #[track_caller]
-    pub fn wait_ready(&self, indices: impl IntoIterator<Item = usize>) -> Duration {
+    pub(crate) fn wait_ready(&self, indices: impl IntoIterator<Item = usize>) -> Duration {
         let began = Instant::now();
         for index in indices {
             let deadline = began + READY;
@@ -203,7 +203,7 @@ impl Pods {
 
     /// Waits until a pod sees `count` live members.
     #[track_caller]
-    pub fn wait_members(&self, index: usize, count: u64) {
+    pub(crate) fn wait_members(&self, index: usize, count: u64) {
         wait::until(
             &format!("{} sees {count} nodes alive", self.pod(index)),
             READY,
@@ -216,14 +216,14 @@ impl Pods {
     }
 
     /// The id of the cluster that a pod is in.
-    pub fn cluster_id(&self, index: usize) -> Option<String> {
+    pub(crate) fn cluster_id(&self, index: usize) -> Option<String> {
         let (_, body) = probe(self.address(index), "cluster")?;
         let body: serde_json::Value = serde_json::from_str(&body).ok()?;
         body["details"]["cluster-id"].as_str().map(str::to_owned)
     }
 
     /// The reason why a pod is not ready.
-    pub fn waits_for(&self, index: usize) -> Option<String> {
+    pub(crate) fn waits_for(&self, index: usize) -> Option<String> {
         let (_, body) = probe(self.address(index), "cluster")?;
         let body: serde_json::Value = serde_json::from_str(&body).ok()?;
         body["details"]["waiting-for"].as_str().map(str::to_owned)
@@ -257,7 +257,7 @@ impl Drop for Pods {
 }
 
 /// Calls a probe as the kubelet does. Returns the status code and body.
-pub fn probe(address: Ipv4Addr, path: &str) -> Option<(u16, String)> {
+pub(crate) fn probe(address: Ipv4Addr, path: &str) -> Option<(u16, String)> {
     http::get(
         (address, HTTP_PORT).into(),
         &format!("/api/v1/health/{path}"),

@@ -7,7 +7,7 @@ use troupemq_mqtt::QoS;
 use crate::harness::client::{Client, Options};
 
 /// Offline sessions that must receive every message queued for them.
-pub struct Sleepers {
+pub(crate) struct Sleepers {
     ids: Vec<String>,
     queued: usize,
 }
@@ -15,7 +15,7 @@ pub struct Sleepers {
 impl Sleepers {
     /// Creates the sessions on these servers in turn, disconnects them, and queues messages for
     /// them.
-    pub async fn fall_asleep(
+    pub(crate) async fn fall_asleep(
         servers: &[SocketAddr],
         name: &str,
         sessions: usize,
@@ -41,7 +41,7 @@ impl Sleepers {
     }
 
     /// Queues `messages` more for each session.
-    pub async fn queue(&mut self, servers: &[SocketAddr], name: &str, messages: usize) {
+    pub(crate) async fn queue(&mut self, servers: &[SocketAddr], name: &str, messages: usize) {
         let mut publisher =
             Client::connect(servers[0], &Options::v5(&format!("{name}-publisher"))).await;
         for number in self.queued..self.queued + messages {
@@ -60,7 +60,7 @@ impl Sleepers {
     }
 
     /// Resumes each session and asserts that it receives all its messages once, in order.
-    pub async fn wake_up(self, servers: &[SocketAddr]) {
+    pub(crate) async fn wake_up(self, servers: &[SocketAddr]) {
         for (index, id) in self.ids.iter().enumerate() {
             let mut client = Client::connect(
                 servers[index % servers.len()],

@@ -16,23 +16,23 @@ use crate::harness::repository;
 use crate::mqtt::transports::pki::Pki;
 use crate::mqtt::transports::{address, way};
 
-pub fn examples() -> PathBuf {
+pub(crate) fn examples() -> PathBuf {
     repository().join("config/examples")
 }
 
 /// A copy of an example, with a key and a certificate.
-pub struct Files {
+pub(crate) struct Files {
     directory: TempDir,
     pki: Pki,
 }
 
 impl Files {
-    pub fn copy(name: &str) -> Self {
+    pub(crate) fn copy(name: &str) -> Self {
         Self::with_keys(&examples().join(name), &["conf/tls.crt", "conf/tls.key"])
     }
 
     /// Copies the whole folder, with the files that `tls.xml` needs.
-    pub fn copy_all() -> Self {
+    pub(crate) fn copy_all() -> Self {
         let files = Self::with_keys(&examples(), &["tls.crt", "tls.key"]);
         fs::copy(files.pki.path().join("ca.pem"), files.path().join("ca.crt")).expect("a file");
         files
@@ -54,11 +54,11 @@ impl Files {
         files
     }
 
-    pub fn path(&self) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         self.directory.path()
     }
 
-    pub fn conf(&self) -> PathBuf {
+    pub(crate) fn conf(&self) -> PathBuf {
         self.path().join("conf")
     }
 }
@@ -77,13 +77,13 @@ fn copy(from: &Path, to: &Path) {
 }
 
 /// A node that runs an example's files, with only the ports and addresses changed.
-pub struct Story {
+pub(crate) struct Story {
     files: Files,
     pub node: Node,
 }
 
 impl Story {
-    pub fn start(name: &str) -> Self {
+    pub(crate) fn start(name: &str) -> Self {
         let files = Files::copy(name);
         let config = read(&files.conf().join("config.xml"));
         let any = config
@@ -106,7 +106,7 @@ impl Story {
     }
 
     /// The address of a relay through which a plain client reaches the TLS listener of this kind.
-    pub async fn by(&self, kind: &str) -> SocketAddr {
+    pub(crate) async fn by(&self, kind: &str) -> SocketAddr {
         way(kind, &self.files.pki, None)
             .relay(address(&self.node, kind))
             .await
@@ -114,14 +114,14 @@ impl Story {
 }
 
 /// A user of the examples logs in with `<name>-secret`.
-pub fn login(user: &str, client_id: &str) -> Options {
+pub(crate) fn login(user: &str, client_id: &str) -> Options {
     Options::v5(client_id)
         .username(user)
         .password(&format!("{user}-secret"))
 }
 
 /// Subscribing to a `$` topic needs an explicit permission.
-pub async fn may_not_subscribe(client: &mut Client, filters: &[&str]) {
+pub(crate) async fn may_not_subscribe(client: &mut Client, filters: &[&str]) {
     for filter in filters {
         assert_eq!(
             client.subscribe(filter, QoS::AtLeastOnce).await,
@@ -132,7 +132,7 @@ pub async fn may_not_subscribe(client: &mut Client, filters: &[&str]) {
 }
 
 /// Publishing to a `$` topic is a protocol error and closes the connection.
-pub async fn may_not_publish(mut client: Client, topic: &str) {
+pub(crate) async fn may_not_publish(mut client: Client, topic: &str) {
     client
         .start_publish(publish(topic, b"forged", QoS::AtLeastOnce))
         .await
@@ -146,7 +146,7 @@ pub async fn may_not_publish(mut client: Client, topic: &str) {
 
 /// Formats an add-on message as one line: time, topic, client, reason, payload and original user
 /// properties.
-pub fn line(message: &Publish, space: &str) -> String {
+pub(crate) fn line(message: &Publish, space: &str) -> String {
     let own = |name: &str| user_property(message, &format!("hmq-{space}-{name}"));
     let time = own("timestamp")
         .and_then(|at_ms| at_ms.parse().ok())
@@ -169,12 +169,12 @@ pub fn line(message: &Publish, space: &str) -> String {
     )
 }
 
-pub fn text(message: &Publish) -> String {
+pub(crate) fn text(message: &Publish) -> String {
     String::from_utf8_lossy(&message.payload).into_owned()
 }
 
 /// Time of the day, UTC.
-pub fn time(at_ms: u64) -> String {
+pub(crate) fn time(at_ms: u64) -> String {
     let s = at_ms / 1000;
     let ms = at_ms % 1000;
     format!(

@@ -468,13 +468,13 @@ fn every_value_has_a_comment() {
 }
 
 /// A mock API server (`api.py`) that serves the given objects. Stops on drop.
-pub struct Api {
+pub(crate) struct Api {
     child: Child,
     port: u16,
 }
 
 impl Api {
-    pub fn start(tools: &Tools, objects: &Value) -> Self {
+    pub(crate) fn start(tools: &Tools, objects: &Value) -> Self {
         let file = tools.path().join("installed.json");
         fs::write(&file, objects.to_string()).expect("a file");
         let mut command = tools.command("python");
@@ -496,11 +496,11 @@ impl Api {
     }
 
     /// Renders the manifests that an upgrade would apply.
-    pub fn upgrade(&self, tools: &Tools, values: &str) -> crate::harness::script::Finished {
+    pub(crate) fn upgrade(&self, tools: &Tools, values: &str) -> crate::harness::script::Finished {
         self.upgrade_with(tools, values, &[])
     }
 
-    pub fn upgrade_with(
+    pub(crate) fn upgrade_with(
         &self,
         tools: &Tools,
         values: &str,
@@ -517,7 +517,7 @@ impl Api {
     }
 
     /// The notes of an installation, which `helm template` does not print.
-    pub fn notes(&self, tools: &Tools, values: &str) -> String {
+    pub(crate) fn notes(&self, tools: &Tools, values: &str) -> String {
         let mut command = tools.command("helm");
         command
             .args(["install", RELEASE])
@@ -550,7 +550,7 @@ impl Drop for Api {
     }
 }
 
-pub fn installed(kind: &str, version: &str, name: &str, content: &Value) -> Value {
+pub(crate) fn installed(kind: &str, version: &str, name: &str, content: &Value) -> Value {
     let mut object = json!({
         "apiVersion": version,
         "kind": kind,
@@ -568,7 +568,7 @@ pub fn installed(kind: &str, version: &str, name: &str, content: &Value) -> Valu
 }
 
 /// The objects of these kinds, as the API server has them after Helm applied the manifest.
-pub fn applied(manifest: &Manifest, kinds: &[&str]) -> Value {
+pub(crate) fn applied(manifest: &Manifest, kinds: &[&str]) -> Value {
     let apply = |object: &Value| {
         let mut object = object.clone();
         object["metadata"]["annotations"]["meta.helm.sh/release-name"] = RELEASE.into();

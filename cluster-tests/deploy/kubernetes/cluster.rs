@@ -58,7 +58,7 @@ kubectl() {
 "#;
 
 /// The pods of one release.
-pub struct Pods {
+pub(crate) struct Pods {
     pub manifest: Manifest,
     /// The argument of helm that gives the pods free ports.
     pub own_ports: String,
@@ -73,7 +73,7 @@ pub struct Pods {
 
 /// Prints the reason and returns `None` if the chart cannot be rendered or per-process host names
 /// are unavailable.
-pub fn pods(test: &str, values: &str) -> Option<Pods> {
+pub(crate) fn pods(test: &str, values: &str) -> Option<Pods> {
     let tools = tools(test)?;
     if !private_hosts() {
         leave_out("a mount namespace is not permitted here");
@@ -127,7 +127,7 @@ impl Pods {
     }
 
     /// Starts the next pod without waiting for it.
-    pub fn launch(&mut self, expected_nodes: usize) {
+    pub(crate) fn launch(&mut self, expected_nodes: usize) {
         let ordinal = self.nodes.len();
         let root = self.home.path().join(ordinal.to_string());
         let pod = Pod::new(&self.manifest, ordinal, &root, &self.pki);
@@ -172,7 +172,7 @@ impl Pods {
     }
 
     /// Restarts the only pod from a new manifest, with its data.
-    pub fn upgrade(&mut self, manifest: Manifest) {
+    pub(crate) fn upgrade(&mut self, manifest: Manifest) {
         assert_eq!(self.nodes.len(), 1);
         assert!(self.nodes.remove(0).stop().success());
         self.manifest = manifest;
@@ -182,7 +182,7 @@ impl Pods {
 
     /// Runs shell commands and returns their output. `kubectl exec` gets the first pod's
     /// environment, and port 11883 leads to that pod.
-    pub fn shell(&self, script: &str) -> String {
+    pub(crate) fn shell(&self, script: &str) -> String {
         let mut command = Command::new("bash");
         command
             .env_clear()
@@ -207,7 +207,7 @@ impl Pods {
         )
     }
 
-    pub fn at(&self, ordinal: usize, port: &str) -> SocketAddr {
+    pub(crate) fn at(&self, ordinal: usize, port: &str) -> SocketAddr {
         SocketAddr::from((
             ip(ordinal),
             self.manifest
@@ -222,7 +222,7 @@ impl Pods {
         Some(http::get(self.at(ordinal, text(&get["port"])), text(&get["path"]))?.0)
     }
 
-    pub fn wait_ready(&self, ordinal: usize) {
+    pub(crate) fn wait_ready(&self, ordinal: usize) {
         wait::until("the readiness probe is content", JOINED, || {
             (self.probe(ordinal, "readiness") == Some(200)).then_some(())
         });
@@ -268,7 +268,7 @@ impl Pods {
         });
     }
 
-    pub fn user(&self) -> Options {
+    pub(crate) fn user(&self) -> Options {
         let users = contents(self.manifest.get("Secret", "troupemq-users"));
         Options::v5("visitor")
             .username(&users["user"])

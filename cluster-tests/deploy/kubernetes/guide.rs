@@ -22,7 +22,7 @@ const PAGES: [&str; 4] = [
     "docs/kubernetes-secrets.md",
 ];
 
-pub struct Block {
+pub(crate) struct Block {
     pub info: String,
     pub text: String,
 }
@@ -32,7 +32,7 @@ fn blocks() -> Vec<Block> {
 }
 
 /// The fenced code blocks of a document, with their info strings.
-pub fn blocks_of(document: &str) -> Vec<Block> {
+pub(crate) fn blocks_of(document: &str) -> Vec<Block> {
     let text = fs::read_to_string(repository().join(document)).expect("a document");
     let mut blocks = Vec::new();
     let mut open: Option<Block> = None;

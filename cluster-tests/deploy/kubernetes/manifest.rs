@@ -3,25 +3,25 @@
 use serde_json::{Map, Value};
 
 #[derive(Debug, Clone)]
-pub struct Manifest(pub Vec<Value>);
+pub(crate) struct Manifest(pub Vec<Value>);
 
 impl Manifest {
-    pub fn of_kind(&self, kind: &str) -> impl Iterator<Item = &Value> {
+    pub(crate) fn of_kind(&self, kind: &str) -> impl Iterator<Item = &Value> {
         self.0.iter().filter(move |object| object["kind"] == kind)
     }
 
-    pub fn find(&self, kind: &str, name: &str) -> Option<&Value> {
+    pub(crate) fn find(&self, kind: &str, name: &str) -> Option<&Value> {
         self.of_kind(kind)
             .find(|object| object["metadata"]["name"] == name)
     }
 
     #[track_caller]
-    pub fn get(&self, kind: &str, name: &str) -> &Value {
+    pub(crate) fn get(&self, kind: &str, name: &str) -> &Value {
         self.find(kind, name)
             .unwrap_or_else(|| panic!("no {kind} {name} in {:?}", self.names()))
     }
 
-    pub fn names(&self) -> Vec<String> {
+    pub(crate) fn names(&self) -> Vec<String> {
         self.0
             .iter()
             .map(|object| {
@@ -34,25 +34,25 @@ impl Manifest {
             .collect()
     }
 
-    pub fn stateful_set(&self) -> &Value {
+    pub(crate) fn stateful_set(&self) -> &Value {
         let mut all = self.of_kind("StatefulSet");
         let first = all.next().expect("a StatefulSet");
         assert!(all.next().is_none(), "one StatefulSet");
         first
     }
 
-    pub fn pod(&self) -> &Value {
+    pub(crate) fn pod(&self) -> &Value {
         &self.stateful_set()["spec"]["template"]
     }
 
-    pub fn container(&self) -> &Value {
+    pub(crate) fn container(&self) -> &Value {
         let containers = list(&self.pod()["spec"]["containers"]);
         assert_eq!(containers.len(), 1, "one container");
         &containers[0]
     }
 
     /// The text of `config.xml`.
-    pub fn config(&self) -> &str {
+    pub(crate) fn config(&self) -> &str {
         let mut texts = self
             .of_kind("ConfigMap")
             .filter_map(|map| map["data"]["config.xml"].as_str());
@@ -62,7 +62,7 @@ impl Manifest {
     }
 
     /// The number of a named container port.
-    pub fn port(&self, name: &str) -> Option<u16> {
+    pub(crate) fn port(&self, name: &str) -> Option<u16> {
         let port = list(&self.container()["ports"])
             .iter()
             .find(|port| port["name"] == name)?;
@@ -71,22 +71,22 @@ impl Manifest {
 }
 
 /// The elements of an array; empty if the value is missing.
-pub fn list(value: &Value) -> &[Value] {
+pub(crate) fn list(value: &Value) -> &[Value] {
     value.as_array().map_or(&[], Vec::as_slice)
 }
 
-pub fn text(value: &Value) -> &str {
+pub(crate) fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_else(|| panic!("no text: {value}"))
 }
 
-pub fn number(value: &Value) -> u64 {
+pub(crate) fn number(value: &Value) -> u64 {
     value
         .as_u64()
         .unwrap_or_else(|| panic!("no number: {value}"))
 }
 
 /// Whether the labels match the selector, which must not be empty.
-pub fn selects(selector: &Value, labels: &Value) -> bool {
+pub(crate) fn selects(selector: &Value, labels: &Value) -> bool {
     let wanted: &Map<String, Value> = selector
         .as_object()
         .unwrap_or_else(|| panic!("no selector: {selector}"));
@@ -98,7 +98,7 @@ pub fn selects(selector: &Value, labels: &Value) -> bool {
 
 /// The text of the `config.xml` element at the given path.
 #[track_caller]
-pub fn element<'a>(config: &'a str, path: &str) -> &'a str {
+pub(crate) fn element<'a>(config: &'a str, path: &str) -> &'a str {
     path.split('/').fold(config, |inside, name| {
         let (_, after) = inside
             .split_once(&format!("<{name}>"))

@@ -5,7 +5,7 @@
 mod chart;
 mod cluster;
 mod cluster_pods;
-pub mod guide;
+pub(crate) mod guide;
 mod logins;
 mod manifest;
 mod objects;

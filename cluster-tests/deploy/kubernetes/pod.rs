@@ -22,7 +22,7 @@ const WITHIN: Duration = Duration::from_secs(30);
 const CLUSTER_SECRET: &str = "a-secret-that-somebody-made";
 
 /// One pod of the StatefulSet.
-pub struct Pod {
+pub(crate) struct Pod {
     pub name: String,
     root: PathBuf,
     pub env: Vec<(String, String)>,
@@ -32,7 +32,7 @@ pub struct Pod {
 
 impl Pod {
     /// Writes the pod's files under `root`.
-    pub fn new(manifest: &Manifest, ordinal: usize, root: &Path, pki: &Pki) -> Self {
+    pub(crate) fn new(manifest: &Manifest, ordinal: usize, root: &Path, pki: &Pki) -> Self {
         let name = format!(
             "{}-{ordinal}",
             text(&manifest.stateful_set()["metadata"]["name"])
@@ -82,7 +82,7 @@ impl Pod {
     }
 
     /// Runs `troupemq config check` on that file with only the pod's environment.
-    pub fn check(&self, manifest: &Manifest) -> Finished {
+    pub(crate) fn check(&self, manifest: &Manifest) -> Finished {
         let mut command = Command::new(program());
         command
             .env_clear()
@@ -146,7 +146,7 @@ fn env(manifest: &Manifest, pod: &str) -> Vec<(String, String)> {
 }
 
 /// Keys and contents of a ConfigMap or Secret.
-pub fn contents(object: &Value) -> BTreeMap<String, String> {
+pub(crate) fn contents(object: &Value) -> BTreeMap<String, String> {
     let entries = |field: &str| object[field].as_object().into_iter().flatten();
     let plain = |(key, value): (&String, &Value)| (key.clone(), text(value).to_owned());
     let decoded = |(key, value): (&String, &Value)| {
@@ -257,13 +257,13 @@ fn node_names(manifest: &Manifest, secret: &str) -> Vec<String> {
 }
 
 /// The shutdown settings in `config.xml`.
-pub struct Shutdown {
+pub(crate) struct Shutdown {
     pub delay: u64,
     pub clients_per_second: u64,
     pub timeout: u64,
 }
 
-pub fn shutdown(manifest: &Manifest) -> Shutdown {
+pub(crate) fn shutdown(manifest: &Manifest) -> Shutdown {
     let of = |name: &str| {
         element(manifest.config(), &format!("shutdown/{name}"))
             .parse()

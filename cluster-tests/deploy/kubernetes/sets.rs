@@ -11,7 +11,7 @@ use super::tools::{Tools, succeeded};
 /// The default in values.yaml.
 const CLIENTS_PER_NODE: u64 = 20_000;
 
-pub struct Set {
+pub(crate) struct Set {
     pub name: &'static str,
     pub values: &'static str,
     /// The value of `shutdown.clientsPerNode`.
@@ -29,20 +29,20 @@ const fn set(name: &'static str, values: &'static str) -> Set {
     }
 }
 
-pub const DEFAULTS: &str = "";
-pub const ONE_NODE: &str = "replicas: 1";
-pub const SMALL: &str = include_str!("../../../k8s/helm/troupemq/values-small.yaml");
-pub const CERT_MANAGER: &str =
+pub(crate) const DEFAULTS: &str = "";
+pub(crate) const ONE_NODE: &str = "replicas: 1";
+pub(crate) const SMALL: &str = include_str!("../../../k8s/helm/troupemq/values-small.yaml");
+pub(crate) const CERT_MANAGER: &str =
     "tls: {enabled: true, certManager: {enabled: true, issuerRef: {name: troupemq-ca}}}";
-pub const CLUSTER_TLS: &str = "cluster: {tls: {enabled: true, certManager: {enabled: true, issuerRef: {name: troupemq-peers-ca}}}}";
-pub const MONITORING: &str = "
+pub(crate) const CLUSTER_TLS: &str = "cluster: {tls: {enabled: true, certManager: {enabled: true, issuerRef: {name: troupemq-peers-ca}}}}";
+pub(crate) const MONITORING: &str = "
 monitoring: {serviceMonitor: {enabled: true}, prometheusRule: {enabled: true}}
 networkPolicy:
   metricsFrom:
     - namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: monitoring}}
 ";
 
-pub const SERVICES: &str = "
+pub(crate) const SERVICES: &str = "
 backups: {enabled: true, intervalSeconds: 1209600, offsetSeconds: 7260}
 kafka:
   enabled: true
@@ -132,7 +132,7 @@ restApi:
     loginLifetimeSeconds: 3210
 ";
 
-pub const SETS: &[Set] = &[
+pub(crate) const SETS: &[Set] = &[
     set("defaults", DEFAULTS),
     set("one node", ONE_NODE),
     set("five nodes", "replicas: 5"),
@@ -304,7 +304,7 @@ monitoring: {serviceMonitor: {enabled: true, interval: 1m, labels: {prometheus: 
 ];
 
 /// The kustomize folders in `k8s`.
-pub const FOLDERS: [&str; 5] = [
+pub(crate) const FOLDERS: [&str; 5] = [
     "base",
     "overlays/three-nodes",
     "overlays/tls",
@@ -313,7 +313,7 @@ pub const FOLDERS: [&str; 5] = [
 ];
 
 /// One installation, rendered from a set of chart values or a kustomize folder.
-pub struct Rendered {
+pub(crate) struct Rendered {
     pub name: &'static str,
     /// The value set, if the chart rendered it.
     pub set: Option<&'static Set>,
@@ -321,7 +321,7 @@ pub struct Rendered {
 }
 
 /// All installations, validated against their schemas. Rendered once for all tests.
-pub fn rendered(tools: &Tools) -> &'static [Rendered] {
+pub(crate) fn rendered(tools: &Tools) -> &'static [Rendered] {
     static RENDERED: OnceLock<Vec<Rendered>> = OnceLock::new();
     RENDERED.get_or_init(|| {
         let charts = SETS.iter().map(|set| (set.name, Some(set)));
@@ -378,7 +378,7 @@ fn once_per_run(render: impl FnOnce() -> Vec<Manifest>) -> Vec<Manifest> {
 }
 
 /// The manifest of the installation with this name.
-pub fn one<'a>(all: &'a [Rendered], name: &str) -> &'a Manifest {
+pub(crate) fn one<'a>(all: &'a [Rendered], name: &str) -> &'a Manifest {
     &all.iter()
         .find(|rendered| rendered.name == name)
         .unwrap_or_else(|| panic!("no {name}"))

@@ -12,20 +12,20 @@ use crate::harness::script::{Finished, interop_skipped, run};
 
 use super::manifest::Manifest;
 
-pub const RELEASE: &str = "troupemq";
-pub const NAMESPACE: &str = "mqtt";
+pub(crate) const RELEASE: &str = "troupemq";
+pub(crate) const NAMESPACE: &str = "mqtt";
 /// The oldest Kubernetes that the chart supports, and the newest that has schemas.
 const KUBERNETES: [&str; 2] = ["1.30", "1.37"];
 const WITHIN: Duration = Duration::from_secs(60);
 
-pub struct Tools {
+pub(crate) struct Tools {
     bin: PathBuf,
     /// Holds input files for the tools.
     directory: tempfile::TempDir,
 }
 
 /// Prints the reason and returns `None` if the tools are unavailable or disabled.
-pub fn tools(test: &str) -> Option<Tools> {
+pub(crate) fn tools(test: &str) -> Option<Tools> {
     if interop_skipped(test) {
         return None;
     }
@@ -46,22 +46,22 @@ pub fn tools(test: &str) -> Option<Tools> {
     })
 }
 
-pub fn chart() -> PathBuf {
+pub(crate) fn chart() -> PathBuf {
     repository().join("k8s/helm/troupemq")
 }
 
 impl Tools {
     /// The folder that contains helm, kubectl and python.
-    pub fn bin(&self) -> &Path {
+    pub(crate) fn bin(&self) -> &Path {
         &self.bin
     }
 
-    pub fn path(&self) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         self.directory.path()
     }
 
     /// A command for one of the tools, isolated from any cluster configured on this machine.
-    pub fn command(&self, program: &str) -> Command {
+    pub(crate) fn command(&self, program: &str) -> Command {
         let mut command = Command::new(self.bin.join(program));
         command
             .env("KUBECONFIG", "/dev/null")
@@ -69,13 +69,13 @@ impl Tools {
         command
     }
 
-    pub fn values(&self, values: &str) -> PathBuf {
+    pub(crate) fn values(&self, values: &str) -> PathBuf {
         let file = self.path().join("values.yaml");
         fs::write(&file, values).expect("a file");
         file
     }
 
-    pub fn lint(&self, values: &str) -> Finished {
+    pub(crate) fn lint(&self, values: &str) -> Finished {
         run(
             self.command("helm")
                 .args(["lint", "--strict"])
@@ -87,7 +87,7 @@ impl Tools {
     }
 
     /// `helm template` with these values, as YAML, and these arguments.
-    pub fn template(&self, values: &str, more: &[&str]) -> Finished {
+    pub(crate) fn template(&self, values: &str, more: &[&str]) -> Finished {
         let mut command = self.command("helm");
         command
             .args(["template", RELEASE])
@@ -100,7 +100,7 @@ impl Tools {
     }
 
     /// `kubectl kustomize` of a folder in `k8s`.
-    pub fn kustomize(&self, folder: &str) -> Finished {
+    pub(crate) fn kustomize(&self, folder: &str) -> Finished {
         run(
             self.command("kubectl")
                 .arg("kustomize")
@@ -110,7 +110,7 @@ impl Tools {
     }
 
     /// Parses the objects in these texts and validates each against its schema.
-    pub fn objects(&self, texts: &[String]) -> Vec<Manifest> {
+    pub(crate) fn objects(&self, texts: &[String]) -> Vec<Manifest> {
         let files: Vec<PathBuf> = (0..texts.len())
             .map(|index| self.path().join(format!("{index}.yaml")))
             .collect();
@@ -132,7 +132,7 @@ impl Tools {
 
 /// Asserts that the program succeeded and returns its output.
 #[track_caller]
-pub fn succeeded(what: &str, finished: Finished) -> String {
+pub(crate) fn succeeded(what: &str, finished: Finished) -> String {
     assert_eq!(
         finished.code,
         Some(0),

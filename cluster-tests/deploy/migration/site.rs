@@ -14,10 +14,10 @@ use crate::harness::{SOON, program, wait};
 /// The time limit for a program to start or finish on a busy machine.
 const WITHIN: Duration = Duration::from_secs(60);
 
-pub struct Site(TempDir);
+pub(crate) struct Site(TempDir);
 
 impl Site {
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self(
             tempfile::Builder::new()
                 .prefix("troupemq-")
@@ -26,27 +26,27 @@ impl Site {
         )
     }
 
-    pub fn path(&self, name: &str) -> PathBuf {
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.0.path().join(name)
     }
 
-    pub fn put(&self, name: &str, content: impl AsRef<[u8]>) {
+    pub(crate) fn put(&self, name: &str, content: impl AsRef<[u8]>) {
         let path = self.path(name);
         fs::create_dir_all(path.parent().expect("a folder")).expect("created");
         fs::write(path, content).expect("written");
     }
 
-    pub fn read(&self, name: &str) -> String {
+    pub(crate) fn read(&self, name: &str) -> String {
         fs::read_to_string(self.path(name)).expect("a text file")
     }
 
     /// Returns the node's event log so far. The node creates the file with the first event.
-    pub fn event_log(&self) -> String {
+    pub(crate) fn event_log(&self) -> String {
         fs::read_to_string(self.path("data/log/event.log")).unwrap_or_default()
     }
 
     /// Writes `conf/config.xml`.
-    pub fn configure(&self, listeners: &str, more: &str) {
+    pub(crate) fn configure(&self, listeners: &str, more: &str) {
         self.put(
             "conf/config.xml",
             format!("<hivemq>\n<listeners>\n{listeners}\n</listeners>\n{more}</hivemq>\n"),
@@ -54,23 +54,23 @@ impl Site {
     }
 
     /// Runs shell commands in the folder. `troupemq` is the program under test.
-    pub fn try_shell(&self, script: &str) -> Finished {
+    pub(crate) fn try_shell(&self, script: &str) -> Finished {
         run(&mut self.command(script), WITHIN)
     }
 
     #[track_caller]
-    pub fn shell(&self, script: &str) -> Finished {
+    pub(crate) fn shell(&self, script: &str) -> Finished {
         let finished = self.try_shell(script);
         assert_eq!(finished.code, Some(0), "{script}: {finished:?}");
         finished
     }
 
-    pub fn check(&self) -> Finished {
+    pub(crate) fn check(&self) -> Finished {
         self.try_shell("troupemq config check conf/config.xml")
     }
 
     /// Creates `ca.crt`, and `server.pem` with an RSA key for `localhost`.
-    pub fn make_server_keys(&self) {
+    pub(crate) fn make_server_keys(&self) {
         self.self_signed("ca");
         self.shell(
             "openssl req -newkey rsa:2048 -nodes -subj /CN=localhost -keyout server.key -out server.csr
@@ -81,12 +81,12 @@ impl Site {
     }
 
     /// Creates the folder `fleet`, which `fleet.sh` describes.
-    pub fn make_fleet(&self) {
+    pub(crate) fn make_fleet(&self) {
         self.shell(include_str!("fleet.sh"));
     }
 
     /// Returns those devices of `fleet.sh` that can publish, separated by spaces.
-    pub fn admitted(&self, port: u16, devices: &[&str]) -> String {
+    pub(crate) fn admitted(&self, port: u16, devices: &[&str]) -> String {
         let publishes = |name: &&str| {
             let identity = format!("--cert fleet/{name}.crt --key fleet/{name}.key");
             self.try_shell(&format!(
@@ -104,19 +104,19 @@ impl Site {
     }
 
     /// Creates `NAME.crt` and `NAME.key`, with `CA:TRUE`.
-    pub fn self_signed(&self, name: &str) {
+    pub(crate) fn self_signed(&self, name: &str) {
         self.shell(&format!(
             "openssl req -x509 {EC_KEY} -subj /CN={name} -keyout {name}.key -out {name}.crt -addext basicConstraints=critical,CA:TRUE"
         ));
     }
 
     /// Creates `NAME.key` and an X.509 version 1 certificate `NAME.crt`.
-    pub fn version_1(&self, name: &str, issuer: &str) {
+    pub(crate) fn version_1(&self, name: &str, issuer: &str) {
         self.version_1_by("openssl", name, issuer);
     }
 
     /// The same, expired a day ago. OpenSSL 3.0.20 refuses a negative number of days.
-    pub fn expired_version_1(&self, name: &str, issuer: &str) {
+    pub(crate) fn expired_version_1(&self, name: &str, issuer: &str) {
         self.version_1_by("faketime -f -31d openssl", name, issuer);
     }
 
@@ -131,7 +131,7 @@ impl Site {
     }
 
     /// Starts a node with this file and waits until it is ready.
-    pub fn start_node(&self, config: &str) -> Daemon {
+    pub(crate) fn start_node(&self, config: &str) -> Daemon {
         self.start_until_logged(
             "node",
             &format!("\"$TROUPEMQ\" start --config {config} --data data"),
@@ -140,7 +140,7 @@ impl Site {
     }
 
     /// Starts a server and waits until its log has the text.
-    pub fn start_until_logged(&self, name: &str, command: &str, text: &str) -> Daemon {
+    pub(crate) fn start_until_logged(&self, name: &str, command: &str, text: &str) -> Daemon {
         let mut server = self.spawn(name, command);
         wait::until(&format!("{name} is ready"), WITHIN, || {
             server.running_log().contains(text).then_some(())
@@ -149,7 +149,7 @@ impl Site {
     }
 
     /// Starts a server and waits until it accepts connections on the port.
-    pub fn start_server(&self, name: &str, command: &str, port: u16) -> Daemon {
+    pub(crate) fn start_server(&self, name: &str, command: &str, port: u16) -> Daemon {
         let mut server = self.spawn(name, command);
         wait::until(&format!("{name} listens"), SOON, || {
             server.running_log();
@@ -187,18 +187,18 @@ impl Site {
 const EC_KEY: &str = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes";
 
 /// A server process. It is killed on drop.
-pub struct Daemon {
+pub(crate) struct Daemon {
     child: Child,
     log: PathBuf,
 }
 
 impl Daemon {
     /// Returns standard output and standard error so far.
-    pub fn log(&self) -> String {
+    pub(crate) fn log(&self) -> String {
         fs::read_to_string(&self.log).unwrap_or_default()
     }
 
-    pub fn pid(&self) -> u32 {
+    pub(crate) fn pid(&self) -> u32 {
         self.child.id()
     }
 
@@ -223,17 +223,17 @@ impl Drop for Daemon {
     }
 }
 
-pub fn local(port: u16) -> SocketAddr {
+pub(crate) fn local(port: u16) -> SocketAddr {
     (Ipv4Addr::LOCALHOST, port).into()
 }
 
 /// Returns a listener element on loopback.
-pub fn listener(kind: &str, port: u16, more: &str) -> String {
+pub(crate) fn listener(kind: &str, port: u16, more: &str) -> String {
     format!("<{kind}><port>{port}</port><bind-address>127.0.0.1</bind-address>{more}</{kind}>")
 }
 
 /// Returns a TLS listener with `server.pem`, which is in the home folder.
-pub fn tls_listener(port: u16, more: &str) -> String {
+pub(crate) fn tls_listener(port: u16, more: &str) -> String {
     listener(
         "tls-tcp-listener",
         port,
@@ -243,7 +243,7 @@ pub fn tls_listener(port: u16, more: &str) -> String {
 
 /// Asserts the exit status, and that standard error contains each text.
 #[track_caller]
-pub fn assert_says(finished: &Finished, code: i32, texts: &[&str]) {
+pub(crate) fn assert_says(finished: &Finished, code: i32, texts: &[&str]) {
     assert!(
         finished.code == Some(code) && texts.iter().all(|text| finished.stderr.contains(text)),
         "{texts:?}: {finished:?}"

@@ -10,7 +10,7 @@ use super::tap::Tap;
 use crate::harness::SOON;
 
 #[derive(Debug, Clone)]
-pub struct Options {
+pub(crate) struct Options {
     connect: Connect,
     pub auto_ack: bool,
     /// Send each byte in a separate write.
@@ -23,7 +23,7 @@ pub struct Options {
 
 impl Options {
     /// MQTT 5, Clean Start, a session that ends with the connection, no Keep Alive.
-    pub fn v5(client_id: &str) -> Self {
+    pub(crate) fn v5(client_id: &str) -> Self {
         let connect = Connect {
             protocol: ProtocolVersion::V5,
             clean_start: true,
@@ -44,71 +44,71 @@ impl Options {
     }
 
     /// MQTT 3.1.1 with Clean Session.
-    pub fn v3(client_id: &str) -> Self {
+    pub(crate) fn v3(client_id: &str) -> Self {
         let mut options = Self::v5(client_id);
         options.connect.protocol = ProtocolVersion::V3_1_1;
         options
     }
 
     /// Default options for the given protocol version.
-    pub fn of(version: ProtocolVersion, client_id: &str) -> Self {
+    pub(crate) fn of(version: ProtocolVersion, client_id: &str) -> Self {
         let mut options = Self::v5(client_id);
         options.connect.protocol = version;
         options
     }
 
     /// Applies an arbitrary change to the CONNECT.
-    pub fn with(mut self, change: impl FnOnce(&mut Connect)) -> Self {
+    pub(crate) fn with(mut self, change: impl FnOnce(&mut Connect)) -> Self {
         change(&mut self.connect);
         self
     }
 
     /// Sets the client id.
-    pub fn named(mut self, client_id: &str) -> Self {
+    pub(crate) fn named(mut self, client_id: &str) -> Self {
         self.connect.client_id = client_id.into();
         self
     }
 
     /// A session that is resumed and outlives the connection by an hour.
-    pub fn persistent(mut self) -> Self {
+    pub(crate) fn persistent(mut self) -> Self {
         self.connect.clean_start = false;
         self.expiry(3600)
     }
 
     /// Session Expiry Interval in seconds.
-    pub fn expiry(mut self, seconds: u32) -> Self {
+    pub(crate) fn expiry(mut self, seconds: u32) -> Self {
         self.connect.properties.session_expiry_interval = Some(seconds);
         self
     }
 
-    pub fn clean_start(mut self, clean_start: bool) -> Self {
+    pub(crate) fn clean_start(mut self, clean_start: bool) -> Self {
         self.connect.clean_start = clean_start;
         self
     }
 
-    pub fn keep_alive(mut self, seconds: u16) -> Self {
+    pub(crate) fn keep_alive(mut self, seconds: u16) -> Self {
         self.connect.keep_alive = seconds;
         self
     }
 
-    pub fn username(mut self, username: &str) -> Self {
+    pub(crate) fn username(mut self, username: &str) -> Self {
         self.connect.username = Some(username.into());
         self
     }
 
-    pub fn password(mut self, password: &str) -> Self {
+    pub(crate) fn password(mut self, password: &str) -> Self {
         self.connect.password = Some(Bytes::copy_from_slice(password.as_bytes()));
         self
     }
 
     /// Sets the Authentication Method and the initial Authentication Data.
-    pub fn authentication(mut self, method: &str, data: &str) -> Self {
+    pub(crate) fn authentication(mut self, method: &str, data: &str) -> Self {
         self.connect.properties.authentication_method = Some(method.into());
         self.connect.properties.authentication_data = Some(Bytes::copy_from_slice(data.as_bytes()));
         self
     }
 
-    pub fn user_property(mut self, name: &str, value: &str) -> Self {
+    pub(crate) fn user_property(mut self, name: &str, value: &str) -> Self {
         self.connect
             .properties
             .user_properties
@@ -116,18 +116,18 @@ impl Options {
         self
     }
 
-    pub fn maximum_packet_size(mut self, bytes: u32) -> Self {
+    pub(crate) fn maximum_packet_size(mut self, bytes: u32) -> Self {
         self.connect.properties.maximum_packet_size = Some(bytes);
         self
     }
 
-    pub fn receive_maximum(mut self, messages: u16) -> Self {
+    pub(crate) fn receive_maximum(mut self, messages: u16) -> Self {
         self.connect.properties.receive_maximum = Some(messages);
         self
     }
 
     /// A Will with QoS 1.
-    pub fn will(mut self, topic: &str, payload: &str, delay_s: u32) -> Self {
+    pub(crate) fn will(mut self, topic: &str, payload: &str, delay_s: u32) -> Self {
         let properties = WillProperties {
             will_delay_interval: Some(delay_s),
             ..WillProperties::default()
@@ -144,45 +144,45 @@ impl Options {
     }
 
     /// Sets Will Retain.
-    pub fn retained_will(mut self) -> Self {
+    pub(crate) fn retained_will(mut self) -> Self {
         if let Some(will) = &mut self.connect.will {
             will.retain = true;
         }
         self
     }
 
-    pub fn byte_by_byte(mut self) -> Self {
+    pub(crate) fn byte_by_byte(mut self) -> Self {
         self.byte_by_byte = true;
         self
     }
 
     /// Sets the connect timeout, for a client that can try other nodes.
-    pub fn connack_within(mut self, within: Duration) -> Self {
+    pub(crate) fn connack_within(mut self, within: Duration) -> Self {
         self.connack_within = within;
         self
     }
 
     /// Passes every packet of the connection to the tap, in the order sent or read.
-    pub fn tapped(mut self, tap: Tap) -> Self {
+    pub(crate) fn tapped(mut self, tap: Tap) -> Self {
         self.tap = Some(tap);
         self
     }
 
     /// Turns off automatic acknowledgements.
-    pub fn manual_ack(mut self) -> Self {
+    pub(crate) fn manual_ack(mut self) -> Self {
         self.auto_ack = false;
         self
     }
 
-    pub fn version(&self) -> ProtocolVersion {
+    pub(crate) fn version(&self) -> ProtocolVersion {
         self.connect.protocol
     }
 
-    pub fn client_id(&self) -> &str {
+    pub(crate) fn client_id(&self) -> &str {
         &self.connect.client_id
     }
 
-    pub fn packet(&self) -> Packet {
+    pub(crate) fn packet(&self) -> Packet {
         Packet::Connect(Box::new(self.connect.clone()))
     }
 }

@@ -6,7 +6,7 @@ use troupemq_mqtt::packet::{PacketId, Publish, PublishAck};
 use troupemq_mqtt::{Packet, QoS, ReasonCode};
 
 #[derive(Debug, Default)]
-pub struct Session {
+pub(crate) struct Session {
     /// Messages that the test has not taken yet.
     pub inbox: VecDeque<Publish>,
     /// Outgoing messages whose exchange is not complete, in order.
@@ -32,7 +32,7 @@ enum Sent {
 
 impl Session {
     /// The next Packet Identifier that is not in use.
-    pub fn next_id(&mut self) -> PacketId {
+    pub(crate) fn next_id(&mut self) -> PacketId {
         loop {
             self.last_id = self.last_id.wrapping_add(1);
             self.has_wrapped |= self.last_id == 0;
@@ -46,12 +46,12 @@ impl Session {
     }
 
     /// The number of unacknowledged publishes.
-    pub fn unacknowledged(&self) -> usize {
+    pub(crate) fn unacknowledged(&self) -> usize {
         self.sent.len()
     }
 
     /// Assigns a Packet Identifier and keeps the PUBLISH until it is acknowledged.
-    pub fn start(&mut self, mut packet: Publish) -> Publish {
+    pub(crate) fn start(&mut self, mut packet: Publish) -> Publish {
         if packet.qos != QoS::AtMostOnce {
             let id = self.next_id();
             packet.packet_id = Some(id);
@@ -63,7 +63,7 @@ impl Session {
     }
 
     /// The packets to resend first when the session is resumed [MQTT-4.4.0-1].
-    pub fn to_resend(&self) -> Vec<Packet> {
+    pub(crate) fn to_resend(&self) -> Vec<Packet> {
         self.sent
             .iter()
             .map(|(id, sent)| match sent {
@@ -77,14 +77,14 @@ impl Session {
     }
 
     /// Discards the state, except received messages, because the broker has no session.
-    pub fn forget(&mut self) {
+    pub(crate) fn forget(&mut self) {
         self.sent.clear();
         self.unreleased.clear();
         self.acknowledged.clear();
     }
 
     /// Handles a packet and returns the reply, if any.
-    pub fn handle(&mut self, packet: Packet, auto_ack: bool) -> Option<Packet> {
+    pub(crate) fn handle(&mut self, packet: Packet, auto_ack: bool) -> Option<Packet> {
         match packet {
             Packet::Publish(publish) => self.received(*publish, auto_ack),
             Packet::Puback(ack) => {

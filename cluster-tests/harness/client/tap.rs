@@ -7,7 +7,7 @@ use troupemq_mqtt::Packet;
 
 /// One event on a connection.
 #[derive(Debug)]
-pub enum Seen<'a> {
+pub(crate) enum Seen<'a> {
     /// About to be written.
     Sent(&'a Packet),
     Received(&'a Packet),
@@ -16,14 +16,14 @@ pub enum Seen<'a> {
 }
 
 #[derive(Clone)]
-pub struct Tap(Arc<dyn Fn(Seen<'_>) + Send + Sync>);
+pub(crate) struct Tap(Arc<dyn Fn(Seen<'_>) + Send + Sync>);
 
 impl Tap {
-    pub fn new(see: impl Fn(Seen<'_>) + Send + Sync + 'static) -> Self {
+    pub(crate) fn new(see: impl Fn(Seen<'_>) + Send + Sync + 'static) -> Self {
         Self(Arc::new(see))
     }
 
-    pub fn see(&self, seen: Seen<'_>) {
+    pub(crate) fn see(&self, seen: Seen<'_>) {
         (self.0)(seen);
     }
 }

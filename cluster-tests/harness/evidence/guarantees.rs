@@ -15,7 +15,7 @@ const LIST: &str = "## Guarantees";
 static TABLE: LazyLock<String> =
     LazyLock::new(|| read("cluster-tests/harness/evidence/guarantees.txt"));
 
-pub struct Guarantee {
+pub(crate) struct Guarantee {
     /// The entry's first line in the table.
     pub title: &'static str,
     page: &'static str,
@@ -27,7 +27,7 @@ pub struct Guarantee {
     pub tests: Vec<&'static str>,
 }
 
-pub fn all() -> Vec<Guarantee> {
+pub(crate) fn all() -> Vec<Guarantee> {
     parse(&TABLE)
 }
 

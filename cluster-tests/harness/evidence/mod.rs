@@ -5,7 +5,7 @@
 
 mod guarantees;
 mod results;
-pub mod source;
+pub(crate) mod source;
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -2,7 +2,7 @@
 
 /// From best to worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Outcome {
+pub(crate) enum Outcome {
     Passed,
     /// It returned early, because the machine lacks something.
     Skipped,
@@ -12,7 +12,7 @@ pub enum Outcome {
     NotPassed,
 }
 
-pub struct Results<'a>(Vec<Test<'a>>);
+pub(crate) struct Results<'a>(Vec<Test<'a>>);
 
 struct Test<'a> {
     /// The module path within its crate, and the function.
@@ -23,7 +23,7 @@ struct Test<'a> {
 }
 
 impl<'a> Results<'a> {
-    pub fn parse(files: &[&'a str], skipped: &[&str]) -> Self {
+    pub(crate) fn parse(files: &[&'a str], skipped: &[&str]) -> Self {
         let mut tests: Vec<Test<'a>> = Vec::new();
         for &text in files {
             if text.starts_with("<?xml") {
@@ -40,7 +40,7 @@ impl<'a> Results<'a> {
 
     /// The outcome of `path::function`. The path of a unit test does not give its module, so the
     /// worst of the tests with that function name counts.
-    pub fn of(&self, cited: &str) -> Outcome {
+    pub(crate) fn of(&self, cited: &str) -> Outcome {
         let (path, function) = cited.split_once("::").expect("path::function");
         let file = path.strip_prefix("cluster-tests/").unwrap_or_default();
         let module = file
@@ -59,7 +59,7 @@ impl<'a> Results<'a> {
     }
 
     /// Names and seconds, the longest first.
-    pub fn longest(&self, count: usize) -> Vec<(&'a str, f64)> {
+    pub(crate) fn longest(&self, count: usize) -> Vec<(&'a str, f64)> {
         let mut timed: Vec<_> = self
             .0
             .iter()

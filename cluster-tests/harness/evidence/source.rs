@@ -5,7 +5,7 @@ use std::fs;
 use crate::harness::repository;
 
 /// Checks that `path::function` is a test that `make test-all` runs.
-pub fn check(test: &str) -> Result<(), String> {
+pub(crate) fn check(test: &str) -> Result<(), String> {
     let (path, function) = test
         .split_once("::")
         .ok_or_else(|| format!("{test} names no function"))?;

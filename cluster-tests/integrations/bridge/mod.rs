@@ -3,7 +3,7 @@
 mod failover;
 mod forwarding;
 mod loops;
-pub mod mosquitto;
+pub(crate) mod mosquitto;
 mod outages;
 mod refusals;
 
@@ -15,7 +15,7 @@ const CONNECTOR: &str = "bridge/b";
 
 /// A file with the bridge `b`. `remote` is added to its `<remote-broker>`, and `more` to the
 /// bridge.
-pub fn extension(port: u16, remote: &str, topics: &str, more: &str) -> Extension {
+pub(crate) fn extension(port: u16, remote: &str, topics: &str, more: &str) -> Extension {
     let text = format!(
         "<hivemq-bridge-extension><bridges><bridge><name>b</name><remote-broker><connection><static><host>127.0.0.1</host>\
          <port>{port}</port></static></connection>{remote}</remote-broker><topics>{topics}</topics>{more}</bridge></bridges>\
@@ -29,7 +29,7 @@ fn start(port: u16, remote: &str, topics: &str, more: &str) -> (Node, Extension)
     (extension.start(Config::default()), extension)
 }
 
-pub fn topic(filter: &str, mode: &str, more: &str) -> String {
+pub(crate) fn topic(filter: &str, mode: &str, more: &str) -> String {
     format!("<topic><filter>{filter}</filter><mode>{mode}</mode>{more}</topic>")
 }
 

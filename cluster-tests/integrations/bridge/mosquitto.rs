@@ -10,9 +10,9 @@ use tempfile::TempDir;
 use crate::harness::script::run;
 use crate::harness::{SOON, ports, wait};
 
-pub const PASSWORD: &str = "open-sesame-7";
+pub(crate) const PASSWORD: &str = "open-sesame-7";
 
-pub struct Mosquitto {
+pub(crate) struct Mosquitto {
     /// An anonymous listener for the test's clients.
     pub address: SocketAddr,
     home: TempDir,
@@ -22,7 +22,7 @@ pub struct Mosquitto {
 impl Mosquitto {
     /// `settings` may name the files `passwords`, with the user `bridge`, and `acl`, which has
     /// `acl` for that user.
-    pub fn new(settings: &str, acl: &str) -> Self {
+    pub(crate) fn new(settings: &str, acl: &str) -> Self {
         let home = tempfile::tempdir().unwrap();
         let port = ports::reserve();
         let write = |name: &str, text: &str| fs::write(home.path().join(name), text).unwrap();
@@ -57,11 +57,11 @@ impl Mosquitto {
         mosquitto
     }
 
-    pub fn port(&self) -> u16 {
+    pub(crate) fn port(&self) -> u16 {
         self.address.port()
     }
 
-    pub fn start(&mut self) {
+    pub(crate) fn start(&mut self) {
         let mut command = Command::new(
             Some("/usr/sbin/mosquitto")
                 .filter(|path| Path::new(path).exists())
@@ -88,14 +88,14 @@ impl Mosquitto {
     }
 
     /// Sends SIGKILL.
-    pub fn kill(&mut self) {
+    pub(crate) fn kill(&mut self) {
         if let Some(mut process) = self.process.take() {
             _ = process.kill();
             _ = process.wait();
         }
     }
 
-    pub fn log(&self) -> String {
+    pub(crate) fn log(&self) -> String {
         fs::read_to_string(self.home.path().join("log")).unwrap_or_default()
     }
 }

@@ -14,27 +14,27 @@ use tokio_rustls::rustls::{ServerConfig, ServerConnection, StreamOwned};
 
 use super::servers::Mock;
 
-pub const USER: &str = "bridge";
-pub const PASSWORD: &str = "open-sesame-7";
+pub(crate) const USER: &str = "bridge";
+pub(crate) const PASSWORD: &str = "open-sesame-7";
 
 /// In fetched records, the first byte of this text is replaced with one that is not UTF-8.
-pub const GARBLED: &str = "garbled-on-the-way";
+pub(crate) const GARBLED: &str = "garbled-on-the-way";
 
-pub const PRODUCE: i16 = 0;
+pub(crate) const PRODUCE: i16 = 0;
 const FETCH: i16 = 1;
-pub const METADATA: i16 = 3;
+pub(crate) const METADATA: i16 = 3;
 const FIND_COORDINATOR: i16 = 10;
 const SASL_HANDSHAKE: i16 = 17;
-pub const API_VERSIONS: i16 = 18;
-pub const INIT_PRODUCER_ID: i16 = 22;
+pub(crate) const API_VERSIONS: i16 = 18;
+pub(crate) const INIT_PRODUCER_ID: i16 = 22;
 const SASL_AUTHENTICATE: i16 = 36;
 
-pub struct Front {
+pub(crate) struct Front {
     pub servers: String,
     state: Arc<Mutex<State>>,
 }
 
-pub struct State {
+pub(crate) struct State {
     pub upstream: Mock,
     pub tls: Option<Arc<ServerConfig>>,
     pub requires_login: bool,
@@ -52,7 +52,7 @@ pub struct State {
 }
 
 impl Front {
-    pub fn new(upstream: &Mock) -> Self {
+    pub(crate) fn new(upstream: &Mock) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
         let state = Arc::new(Mutex::new(State {
@@ -85,12 +85,12 @@ impl Front {
         }
     }
 
-    pub fn state(&self) -> MutexGuard<'_, State> {
+    pub(crate) fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap()
     }
 
     /// Closes all connections, and returns their number.
-    pub fn disconnect(&self) -> usize {
+    pub(crate) fn disconnect(&self) -> usize {
         self.state()
             .sockets
             .drain(..)
@@ -98,7 +98,7 @@ impl Front {
             .count()
     }
 
-    pub fn count(&self, key: i16) -> usize {
+    pub(crate) fn count(&self, key: i16) -> usize {
         self.state()
             .requests
             .iter()

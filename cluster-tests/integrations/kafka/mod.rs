@@ -18,8 +18,8 @@ mod outbound;
 #[cfg(feature = "kafka")]
 mod security;
 #[cfg(feature = "kafka")]
-pub mod servers;
-pub mod support;
+pub(crate) mod servers;
+pub(crate) mod support;
 
 use support::Extension;
 
@@ -27,7 +27,7 @@ use crate::harness::config::Config;
 use crate::harness::node::Node;
 
 /// The text of a Kafka file with one cluster. `cluster` is added to its element.
-pub fn kafka_file(servers: &str, cluster: &str, outbound: &str, inbound: &str) -> String {
+pub(crate) fn kafka_file(servers: &str, cluster: &str, outbound: &str, inbound: &str) -> String {
     format!(
         "<kafka-configuration>\n<kafka-clusters><kafka-cluster><id>main</id><bootstrap-servers>{servers}</bootstrap-servers>{cluster}\
          </kafka-cluster></kafka-clusters>\n<mqtt-to-kafka-mappings>{outbound}</mqtt-to-kafka-mappings>\n\
@@ -35,7 +35,7 @@ pub fn kafka_file(servers: &str, cluster: &str, outbound: &str, inbound: &str) -
     )
 }
 
-pub fn to_kafka(id: &str, filters: &[&str], topic: &str, more: &str) -> String {
+pub(crate) fn to_kafka(id: &str, filters: &[&str], topic: &str, more: &str) -> String {
     let filters: String = filters
         .iter()
         .map(|filter| format!("<mqtt-topic-filter>{filter}</mqtt-topic-filter>"))
@@ -46,17 +46,17 @@ pub fn to_kafka(id: &str, filters: &[&str], topic: &str, more: &str) -> String {
     )
 }
 
-pub fn from_kafka(id: &str, topic: &str, more: &str) -> String {
+pub(crate) fn from_kafka(id: &str, topic: &str, more: &str) -> String {
     format!(
         "<kafka-to-mqtt-mapping><id>{id}</id><cluster-id>main</cluster-id><kafka-topics><kafka-topic>{topic}</kafka-topic>\
          </kafka-topics>{more}</kafka-to-mqtt-mapping>"
     )
 }
 
-pub const METADATA: &str = "<record-metadata><enabled>true</enabled></record-metadata>";
-pub const EARLIEST: &str = "<start-at>earliest</start-at>";
+pub(crate) const METADATA: &str = "<record-metadata><enabled>true</enabled></record-metadata>";
+pub(crate) const EARLIEST: &str = "<start-at>earliest</start-at>";
 
-pub fn extension(text: &str) -> Extension {
+pub(crate) fn extension(text: &str) -> Extension {
     Extension::new("hivemq-kafka-extension", text)
 }
 

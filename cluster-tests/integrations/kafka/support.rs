@@ -19,16 +19,16 @@ use crate::harness::trio::Trio;
 use crate::harness::{SOON, http, repository, wait};
 
 /// The timeout for a recovery, which may include elections and a rebalance.
-pub const RECOVERY: Duration = Duration::from_secs(90);
+pub(crate) const RECOVERY: Duration = Duration::from_secs(90);
 
 /// An `extensions` folder with one extension.
-pub struct Extension {
+pub(crate) struct Extension {
     extensions: TempDir,
     pub folder: PathBuf,
 }
 
 impl Extension {
-    pub fn new(name: &str, text: &str) -> Self {
+    pub(crate) fn new(name: &str, text: &str) -> Self {
         let extensions = tempfile::tempdir().unwrap();
         let extension = Self {
             folder: extensions.path().join(name),
@@ -40,7 +40,7 @@ impl Extension {
     }
 
     /// Starts the example of this name, with one text of its extension's file replaced.
-    pub fn start_example(name: &str, from: &str, to: &str) -> (Node, Self) {
+    pub(crate) fn start_example(name: &str, from: &str, to: &str) -> (Node, Self) {
         let example = repository().join("config/examples").join(name);
         let folder = format!("hivemq-{name}-extension");
         let text = fs::read_to_string(
@@ -69,7 +69,7 @@ impl Extension {
     }
 
     /// Replaces the file atomically.
-    pub fn write(&self, text: &str) {
+    pub(crate) fn write(&self, text: &str) {
         fs::write(self.folder.join("next"), text).unwrap();
         fs::rename(
             self.folder.join("next"),
@@ -78,26 +78,26 @@ impl Extension {
         .unwrap();
     }
 
-    pub fn attach(&self, node: &mut Node) {
+    pub(crate) fn attach(&self, node: &mut Node) {
         node.env.push((
             "HIVEMQ_EXTENSION_FOLDER".to_owned(),
             self.extensions.path().display().to_string(),
         ));
     }
 
-    pub fn node(&self, config: Config) -> Node {
+    pub(crate) fn node(&self, config: Config) -> Node {
         let mut node = Node::new(config);
         self.attach(&mut node);
         node
     }
 
-    pub fn start(&self, config: Config) -> Node {
+    pub(crate) fn start(&self, config: Config) -> Node {
         let mut node = self.node(config);
         node.start();
         node
     }
 
-    pub fn start_trio(&self) -> Trio {
+    pub(crate) fn start_trio(&self) -> Trio {
         let mut trio = Trio::new(Weight::Cluster, |_| {});
         trio.nodes.iter_mut().for_each(|node| self.attach(node));
         trio.start_all();
@@ -106,7 +106,7 @@ impl Extension {
 }
 
 /// A `troupemq_connector_*` metric of one connector, such as `bridge/cloud`.
-pub fn connector_metric(node: &Node, connector: &str, name: &str) -> f64 {
+pub(crate) fn connector_metric(node: &Node, connector: &str, name: &str) -> f64 {
     let kind = connector.split('/').next().unwrap();
     node.metric(&format!(
         "troupemq_connector_{name}{{connector=\"{connector}\",kind=\"{kind}\"}}"
@@ -114,7 +114,7 @@ pub fn connector_metric(node: &Node, connector: &str, name: &str) -> f64 {
 }
 
 /// The number of messages that a connector has left out for this reason.
-pub fn left_out(node: &Node, connector: &str, reason: &str) -> f64 {
+pub(crate) fn left_out(node: &Node, connector: &str, reason: &str) -> f64 {
     let kind = connector.split(['/', '-']).next().unwrap();
     node.metric(&format!(
         "troupemq_connector_left_out_total{{connector=\"{connector}\",kind=\"{kind}\",reason=\"{reason}\"}}"
@@ -123,7 +123,7 @@ pub fn left_out(node: &Node, connector: &str, reason: &str) -> f64 {
 
 /// Waits until the connector has counted `count` messages with this reason, and has logged it.
 #[track_caller]
-pub fn wait_left_out(node: &Node, connector: &str, reason: &str, count: u32) {
+pub(crate) fn wait_left_out(node: &Node, connector: &str, reason: &str, count: u32) {
     let is_counted = || left_out(node, connector, reason) == f64::from(count);
     wait::until(
         &format!("{connector} has left out {count} messages as {reason}"),
@@ -134,14 +134,14 @@ pub fn wait_left_out(node: &Node, connector: &str, reason: &str, count: u32) {
 }
 
 #[track_caller]
-pub fn wait_running(node: &Node, connector: &str) {
+pub(crate) fn wait_running(node: &Node, connector: &str) {
     wait::until(&format!("{connector} runs"), RECOVERY, || {
         (connector_metric(node, connector, "running") == 1.0).then_some(())
     });
 }
 
 #[track_caller]
-pub fn wait_drained(node: &Node, connector: &str) {
+pub(crate) fn wait_drained(node: &Node, connector: &str) {
     let is_empty = || connector_metric(node, connector, "backlog_messages") == 0.0;
     wait::until(
         &format!("the queue of {connector} is empty"),
@@ -152,7 +152,7 @@ pub fn wait_drained(node: &Node, connector: &str) {
 
 /// Waits until the connector fails, and the health details contain `cause`.
 #[track_caller]
-pub fn wait_failing(node: &Node, connector: &str, cause: &str) {
+pub(crate) fn wait_failing(node: &Node, connector: &str, cause: &str) {
     wait::until(
         &format!("{connector} fails with {cause:?}"),
         SOON * 2,
@@ -166,7 +166,7 @@ pub fn wait_failing(node: &Node, connector: &str, cause: &str) {
 }
 
 /// The number of log lines that report a failure of the connector.
-pub fn failures_logged(node: &Node, connector: &str) -> usize {
+pub(crate) fn failures_logged(node: &Node, connector: &str) -> usize {
     node.stderr()
         .lines()
         .filter(|line| {
@@ -176,25 +176,25 @@ pub fn failures_logged(node: &Node, connector: &str) -> usize {
 }
 
 #[track_caller]
-pub fn wait_logged(node: &Node, text: &str) {
+pub(crate) fn wait_logged(node: &Node, text: &str) {
     wait::until(&format!("the log has {text:?}"), SOON, || {
         node.stderr().contains(text).then_some(())
     });
 }
 
 /// The index of the node that runs the connector.
-pub fn runner(trio: &Trio, connector: &str) -> usize {
+pub(crate) fn runner(trio: &Trio, connector: &str) -> usize {
     let runs = |node: &Node| connector_metric(node, connector, "running") == 1.0;
     wait::until(&format!("a node runs {connector}"), RECOVERY, || {
         trio.nodes.iter().position(runs)
     })
 }
 
-pub async fn connect(address: SocketAddr, client_id: &str) -> Client {
+pub(crate) async fn connect(address: SocketAddr, client_id: &str) -> Client {
     Client::connect(address, &Options::v5(client_id)).await
 }
 
-pub async fn subscriber(address: SocketAddr, filter: &str) -> Client {
+pub(crate) async fn subscriber(address: SocketAddr, filter: &str) -> Client {
     let mut client = connect(
         address,
         &format!(
@@ -209,14 +209,14 @@ pub async fn subscriber(address: SocketAddr, filter: &str) -> Client {
 
 /// Publishes the numbers from 0 with QoS 1, each until it is acknowledged, through any of the
 /// addresses.
-pub struct Counter {
+pub(crate) struct Counter {
     acknowledged: Arc<AtomicUsize>,
     stop: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
 }
 
 impl Counter {
-    pub fn start(addresses: Vec<SocketAddr>, topic: &'static str) -> Self {
+    pub(crate) fn start(addresses: Vec<SocketAddr>, topic: &'static str) -> Self {
         let acknowledged = Arc::new(AtomicUsize::new(0));
         let stop = Arc::new(AtomicBool::new(false));
         let next = Arc::clone(&acknowledged);
@@ -266,7 +266,7 @@ impl Counter {
 
     /// Waits until `count` more messages are acknowledged.
     #[track_caller]
-    pub fn advance(&self, count: usize) {
+    pub(crate) fn advance(&self, count: usize) {
         let goal = self.acknowledged.load(Ordering::Relaxed) + count;
         wait::until("more messages are acknowledged", RECOVERY, || {
             (self.acknowledged.load(Ordering::Relaxed) >= goal).then_some(())
@@ -274,7 +274,7 @@ impl Counter {
     }
 
     /// Returns the number of acknowledged messages.
-    pub fn finish(mut self) -> usize {
+    pub(crate) fn finish(mut self) -> usize {
         self.stop.store(true, Ordering::Relaxed);
         self.thread.take().unwrap().join().unwrap();
         self.acknowledged.load(Ordering::Relaxed)
@@ -290,7 +290,7 @@ impl Drop for Counter {
 /// Asserts that the first occurrences count up from 0 without a gap, and returns how many there
 /// are.
 #[track_caller]
-pub fn count_in_order(payloads: impl IntoIterator<Item = impl AsRef<[u8]>>) -> usize {
+pub(crate) fn count_in_order(payloads: impl IntoIterator<Item = impl AsRef<[u8]>>) -> usize {
     payloads.into_iter().fold(0, |next, payload| {
         let number: usize = std::str::from_utf8(payload.as_ref())
             .unwrap()

@@ -20,7 +20,7 @@ use crate::harness::{ports, repository};
 
 /// Adds a listener with the grammar and a gRPC port. `settings` go into `<kubemq>`, and `grpc` into
 /// `<grpc>`. The first tier's program has no gRPC, so its nodes get only the listener.
-pub fn enable(config: &mut Config, settings: &str, grpc: &str) {
+pub(crate) fn enable(config: &mut Config, settings: &str, grpc: &str) {
     let mqtt_port = ports::reserve();
     let grpc_port = ports::reserve();
     if config.mqtt_port == 0 {
@@ -40,7 +40,7 @@ pub fn enable(config: &mut Config, settings: &str, grpc: &str) {
 }
 
 /// A single node with [`enable`].
-pub fn single(settings: &str) -> Node {
+pub(crate) fn single(settings: &str) -> Node {
     let mut config = Config::default();
     enable(&mut config, settings, "");
     Node::ready(config)
@@ -54,16 +54,16 @@ fn port_after(xml: &str, start: &str) -> SocketAddr {
 }
 
 /// The node's listener with the grammar.
-pub fn grammar_address(node: &Node) -> SocketAddr {
+pub(crate) fn grammar_address(node: &Node) -> SocketAddr {
     port_after(&node.config.listeners, "<name>kubemq</name><port>")
 }
 
-pub fn grpc_address(node: &Node) -> SocketAddr {
+pub(crate) fn grpc_address(node: &Node) -> SocketAddr {
     port_after(&node.config.more, "<grpc><port>")
 }
 
 /// Gives a script the nodes' addresses, as `clients/kit.py` reads them.
-pub fn with_addresses<'a>(command: &'a mut Command, nodes: &[Node]) -> &'a mut Command {
+pub(crate) fn with_addresses<'a>(command: &'a mut Command, nodes: &[Node]) -> &'a mut Command {
     let all = |address: fn(&Node) -> SocketAddr| {
         nodes
             .iter()
@@ -80,7 +80,7 @@ pub fn with_addresses<'a>(command: &'a mut Command, nodes: &[Node]) -> &'a mut C
 }
 
 /// Runs the unittest module or class `tests` of `clients/` against the nodes.
-pub fn passes(tests: &str, nodes: &[Node], variables: &[(&str, String)]) {
+pub(crate) fn passes(tests: &str, nodes: &[Node], variables: &[(&str, String)]) {
     let mut command = Command::new(python());
     command
         .current_dir(repository().join("cluster-tests/integrations/kubemq/clients"))

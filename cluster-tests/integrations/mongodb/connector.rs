@@ -14,7 +14,7 @@ use crate::harness::{http, program, repository, script, wait};
 const CHANGE: Duration = Duration::from_secs(60);
 
 /// A `troupemq_connector_*` metric of the node's only connector.
-pub fn metric(node: &Node, name: &str) -> u64 {
+pub(crate) fn metric(node: &Node, name: &str) -> u64 {
     let prefix = format!("troupemq_connector_{name}{{");
     node.metrics()
         .into_iter()
@@ -23,14 +23,14 @@ pub fn metric(node: &Node, name: &str) -> u64 {
 }
 
 /// The connectors' health details, as text.
-pub fn health(node: &Node) -> String {
+pub(crate) fn health(node: &Node) -> String {
     let (status, body) = http::get(node.http(), "/api/v1/health/connectors").unwrap();
     assert_eq!(status, 200);
     serde_json::from_str::<Value>(&body).unwrap().to_string()
 }
 
 #[track_caller]
-pub fn wait_for(node: &Node, name: &str, value: u64) {
+pub(crate) fn wait_for(node: &Node, name: &str, value: u64) {
     wait::until(
         &format!("troupemq_connector_{name} is {value}"),
         CHANGE,
@@ -40,7 +40,7 @@ pub fn wait_for(node: &Node, name: &str, value: u64) {
 
 /// The index of the node that runs the connector.
 #[track_caller]
-pub fn runner(trio: &Trio) -> usize {
+pub(crate) fn runner(trio: &Trio) -> usize {
     wait::until("a node runs the connector", CHANGE, || {
         (0..3).find(|&index| {
             let node = &trio.nodes[index];
@@ -56,7 +56,7 @@ fn leads_a_shard(node: &Node, index: usize) -> bool {
 }
 
 /// The log lines that contain `text`.
-pub fn logged(node: &Node, text: &str) -> Vec<String> {
+pub(crate) fn logged(node: &Node, text: &str) -> Vec<String> {
     node.stderr()
         .lines()
         .filter(|line| line.contains(text))
@@ -65,7 +65,7 @@ pub fn logged(node: &Node, text: &str) -> Vec<String> {
 }
 
 /// Runs `troupemq connector replay`. Returns its exit status and its output.
-pub fn replay(node: &Node, name: &str) -> (i32, String) {
+pub(crate) fn replay(node: &Node, name: &str) -> (i32, String) {
     let finished = script::run(
         Command::new(program()).args(["connector", "replay", name, "--url", &Api::of(node).base]),
         CHANGE,
@@ -73,7 +73,7 @@ pub fn replay(node: &Node, name: &str) -> (i32, String) {
     (finished.code.unwrap(), finished.stdout + &finished.stderr)
 }
 
-pub fn node_with(section: String) -> Node {
+pub(crate) fn node_with(section: String) -> Node {
     Node::ready(Config {
         more: section,
         ..Config::default()
@@ -81,7 +81,7 @@ pub fn node_with(section: String) -> Node {
 }
 
 /// Starts a node from a file in `config/examples`, on free ports.
-pub fn example(name: &str, change: impl Fn(String) -> String, env: &[(&str, &str)]) -> Node {
+pub(crate) fn example(name: &str, change: impl Fn(String) -> String, env: &[(&str, &str)]) -> Node {
     let text = std::fs::read_to_string(repository().join("config/examples").join(name)).unwrap();
     let config = change(text)
         .replace("1883", "0")

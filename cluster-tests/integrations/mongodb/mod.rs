@@ -1,12 +1,12 @@
 //! The MongoDB sink against a real server. pymongo reads the results.
 
-pub mod connector;
+pub(crate) mod connector;
 mod dead_letters;
 mod documents;
 mod failover;
-pub mod numbered;
+pub(crate) mod numbered;
 mod outages;
-pub mod server;
+pub(crate) mod server;
 
 use troupemq_mqtt::{QoS, ReasonCode};
 
@@ -14,7 +14,7 @@ use crate::harness::client::{Client, Options};
 use crate::harness::node::Node;
 
 /// Publishes the payloads with QoS 1, in order.
-pub async fn publish_all(
+pub(crate) async fn publish_all(
     node: &Node,
     topic: &str,
     payloads: impl IntoIterator<Item = impl AsRef<[u8]>>,
@@ -31,12 +31,12 @@ pub async fn publish_all(
     client.disconnect().await;
 }
 
-pub fn numbers(range: std::ops::Range<u32>) -> Vec<String> {
+pub(crate) fn numbers(range: std::ops::Range<u32>) -> Vec<String> {
     range.map(|number| number.to_string()).collect()
 }
 
 /// A client that is subscribed to `$dropped`.
-pub async fn watch_dropped(node: &Node) -> Client {
+pub(crate) async fn watch_dropped(node: &Node) -> Client {
     let mut client = Client::connect(node.mqtt(), &Options::v5("watcher")).await;
     client.subscribe("$dropped/#", QoS::AtLeastOnce).await;
     client

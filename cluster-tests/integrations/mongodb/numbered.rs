@@ -17,7 +17,7 @@ const PROGRESS: Duration = Duration::from_secs(90);
 
 /// Each number is sent once, so a second copy anywhere is the broker's doing. The publisher has its
 /// own thread.
-pub struct Numbered {
+pub(crate) struct Numbered {
     acknowledged: Arc<Mutex<Vec<u64>>>,
     stop: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
@@ -25,7 +25,7 @@ pub struct Numbered {
 
 impl Numbered {
     /// Publishes the decimal numbers from 0 to `topic`, in a persistent session on any of `nodes`.
-    pub fn start(nodes: Vec<SocketAddr>, topic: &'static str, qos: QoS) -> Self {
+    pub(crate) fn start(nodes: Vec<SocketAddr>, topic: &'static str, qos: QoS) -> Self {
         let acknowledged = Arc::new(Mutex::new(Vec::new()));
         let stop = Arc::new(AtomicBool::new(false));
         let shared = Arc::clone(&acknowledged);
@@ -73,13 +73,13 @@ impl Numbered {
         }
     }
 
-    pub fn acknowledged(&self) -> Vec<u64> {
+    pub(crate) fn acknowledged(&self) -> Vec<u64> {
         self.acknowledged.lock().unwrap().clone()
     }
 
     /// Waits until `count` further messages are acknowledged.
     #[track_caller]
-    pub fn wait_for_more(&self, count: usize) {
+    pub(crate) fn wait_for_more(&self, count: usize) {
         let so_far = || self.acknowledged.lock().unwrap().len();
         let wanted = so_far() + count;
         wait::until(
@@ -90,7 +90,7 @@ impl Numbered {
     }
 
     /// Stops, and returns the acknowledged numbers.
-    pub fn finish(mut self) -> Vec<u64> {
+    pub(crate) fn finish(mut self) -> Vec<u64> {
         self.stop.store(true, Ordering::Relaxed);
         self.thread.take().unwrap().join().unwrap();
         self.acknowledged()

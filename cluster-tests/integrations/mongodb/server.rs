@@ -15,7 +15,7 @@ use crate::harness::{ports, repository, wait};
 
 const START: Duration = Duration::from_secs(120);
 /// How long a test waits for documents.
-pub const STORED: Duration = Duration::from_secs(60);
+pub(crate) const STORED: Duration = Duration::from_secs(60);
 
 /// A process that is killed when this is dropped.
 struct Process(Child);
@@ -35,7 +35,7 @@ struct Own {
     home: TempDir,
 }
 
-pub struct Mongo {
+pub(crate) struct Mongo {
     pub uri: String,
     /// A name that is unique to the test.
     pub database: String,
@@ -45,7 +45,7 @@ pub struct Mongo {
 
 impl Mongo {
     /// The server that `TROUPEMQ_TEST_MONGODB_URI` names, or else a new one. `None` skips the test.
-    pub fn any() -> Option<Self> {
+    pub(crate) fn any() -> Option<Self> {
         match std::env::var("TROUPEMQ_TEST_MONGODB_URI") {
             Ok(uri) if !uri.is_empty() && !interop_skipped("mongodb") => Some(Self::at(uri, None)),
             _ => Self::own(&[]),
@@ -53,7 +53,7 @@ impl Mongo {
     }
 
     /// A new server with further arguments, which the test may kill. `None` skips the test.
-    pub fn own(arguments: &[&str]) -> Option<Self> {
+    pub(crate) fn own(arguments: &[&str]) -> Option<Self> {
         if interop_skipped("mongodb") {
             return None;
         }
@@ -85,7 +85,7 @@ impl Mongo {
     }
 
     /// A replica set of one member.
-    pub fn replica_set() -> Option<Self> {
+    pub(crate) fn replica_set() -> Option<Self> {
         let mut mongo = Self::own(&["--replSet", "one"])?;
         let member = format!("{{'_id': 0, 'host': '127.0.0.1:{}'}}", mongo.port());
         mongo.eval(&format!(
@@ -112,11 +112,11 @@ impl Mongo {
         }
     }
 
-    pub fn port(&self) -> u16 {
+    pub(crate) fn port(&self) -> u16 {
         self.own.as_ref().unwrap().port
     }
 
-    pub fn start(&mut self) {
+    pub(crate) fn start(&mut self) {
         let own = self.own.as_mut().unwrap();
         let log = own.home.path().join("mongod.log");
         let mut command = Command::new(&own.program);
@@ -160,19 +160,19 @@ impl Mongo {
     }
 
     /// Sends SIGKILL.
-    pub fn kill(&mut self) {
+    pub(crate) fn kill(&mut self) {
         self.own.as_mut().unwrap().process = None;
         self.shell = None;
     }
 
     /// Makes pymongo, and configurations made from now on, use another URI.
-    pub fn use_uri(&mut self, uri: String) {
+    pub(crate) fn use_uri(&mut self, uri: String) {
         self.uri = uri;
         self.shell = None;
     }
 
     /// Evaluates a Python expression, in which `db` is the test's database. See `shell.py`.
-    pub fn eval(&mut self, expression: &str) -> Value {
+    pub(crate) fn eval(&mut self, expression: &str) -> Value {
         let (process, output) = self.shell.get_or_insert_with(|| {
             let mut command = Command::new(python());
             command
@@ -198,7 +198,7 @@ impl Mongo {
         answer["result"].take()
     }
 
-    pub fn count(&mut self, collection: &str) -> u64 {
+    pub(crate) fn count(&mut self, collection: &str) -> u64 {
         self.eval(&format!("db['{collection}'].count_documents({{}})"))
             .as_u64()
             .unwrap()
@@ -207,7 +207,7 @@ impl Mongo {
     /// Waits for `count` documents, and returns all as canonical Extended JSON, in order of
     /// reception.
     #[track_caller]
-    pub fn documents(&mut self, collection: &str, count: u64) -> Vec<Value> {
+    pub(crate) fn documents(&mut self, collection: &str, count: u64) -> Vec<Value> {
         wait::until(
             &format!("{collection} has {count} documents"),
             STORED,
@@ -228,7 +228,7 @@ impl Mongo {
 
     /// The text payloads of [`Self::documents`].
     #[track_caller]
-    pub fn payloads(&mut self, collection: &str, count: u64) -> Vec<String> {
+    pub(crate) fn payloads(&mut self, collection: &str, count: u64) -> Vec<String> {
         self.documents(collection, count)
             .iter()
             .map(|document| document["payload"].as_str().unwrap().to_owned())
@@ -236,7 +236,7 @@ impl Mongo {
     }
 
     /// A `<mongodb>` section with these (filter, collection) entries and further elements.
-    pub fn section(&self, sinks: &[(&str, &str)], more: &str) -> String {
+    pub(crate) fn section(&self, sinks: &[(&str, &str)], more: &str) -> String {
         let database = &self.database;
         let sink = |(topic, collection): &(&str, &str)| {
             format!(

@@ -45,11 +45,11 @@ const EMQX_QUERIES: &str = "\
     <pbkdf2-iterations>20</pbkdf2-iterations>";
 const SERIAL: &str = "5f0c6f3e-8a52-4c0b-9d0e-3b1f2a7c9e11";
 
-pub fn authentication(postgres: &Postgres, inside: &str) -> String {
+pub(crate) fn authentication(postgres: &Postgres, inside: &str) -> String {
     authentication_at(&postgres.url(), inside)
 }
 
-pub fn authentication_at(url: &str, inside: &str) -> String {
+pub(crate) fn authentication_at(url: &str, inside: &str) -> String {
     format!(
         "<security><authentication>{}</authentication></security>",
         section(url, inside)

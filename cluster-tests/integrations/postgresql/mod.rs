@@ -10,7 +10,7 @@ mod relay;
 mod repairs;
 mod rows;
 mod security;
-pub mod server;
+pub(crate) mod server;
 mod standby;
 
 use serde_json::Value;
@@ -23,7 +23,7 @@ use crate::integrations::mongodb::connector;
 use server::STORED;
 
 /// A `<postgresql>` element.
-pub fn section(url: &str, inside: &str) -> String {
+pub(crate) fn section(url: &str, inside: &str) -> String {
     format!(
         "<postgresql><url>{}</url>{inside}</postgresql>",
         url.replace('&', "&amp;")
@@ -31,7 +31,7 @@ pub fn section(url: &str, inside: &str) -> String {
 }
 
 /// A sink for the topics below its name, with these (name, value) columns.
-pub fn sink(name: &str, table: &str, columns: &[(&str, &str)]) -> String {
+pub(crate) fn sink(name: &str, table: &str, columns: &[(&str, &str)]) -> String {
     let column = |(name, value): &(&str, &str)| {
         format!("<column><name>{name}</name><value>{value}</value></column>")
     };

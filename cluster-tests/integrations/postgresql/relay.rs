@@ -15,7 +15,7 @@ const COMMIT: &[u8] = b"Q\0\0\0\x0bCOMMIT\0";
 
 type Marker = Mutex<Option<&'static str>>;
 
-pub struct Relay {
+pub(crate) struct Relay {
     pub url: String,
     marker: Arc<Marker>,
     held: Receiver<Held>,
@@ -23,13 +23,13 @@ pub struct Relay {
 
 /// A connection whose COMMIT the server has not got. Nothing else passes in either direction.
 /// Dropping it closes both sides.
-pub struct Held {
+pub(crate) struct Held {
     client: TcpStream,
     server: TcpStream,
 }
 
 impl Relay {
-    pub fn to(postgres: &Postgres) -> Self {
+    pub(crate) fn to(postgres: &Postgres) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = postgres.port;
         let url = url_of(listener.local_addr().unwrap().port()) + "?sslmode=disable";
@@ -50,24 +50,24 @@ impl Relay {
     }
 
     /// Stops the COMMIT of the next transaction that sends this text.
-    pub fn stop_commit_of(&self, payload: &'static str) {
+    pub(crate) fn stop_commit_of(&self, payload: &'static str) {
         *self.marker.lock().unwrap() = Some(payload);
     }
 
     #[track_caller]
-    pub fn stopped(&self) -> Held {
+    pub(crate) fn stopped(&self) -> Held {
         self.held.recv_timeout(STORED).expect("the sink commits")
     }
 }
 
 impl Held {
     /// The answer is lost.
-    pub fn commit(&self) {
+    pub(crate) fn commit(&self) {
         (&self.server).write_all(COMMIT).unwrap();
     }
 
     /// The server does not notice it.
-    pub fn close_client(&self) {
+    pub(crate) fn close_client(&self) {
         _ = self.client.shutdown(Shutdown::Both);
     }
 }

@@ -16,9 +16,9 @@ use crate::harness::{ports, wait};
 
 const START: Duration = Duration::from_secs(120);
 /// How long a test waits for rows.
-pub const STORED: Duration = Duration::from_secs(60);
+pub(crate) const STORED: Duration = Duration::from_secs(60);
 /// The password of the role `broker`.
-pub const PASSWORD: &str = "open-sesame-5432";
+pub(crate) const PASSWORD: &str = "open-sesame-5432";
 /// The server refuses to run as root.
 const NOBODY: u32 = 65_534;
 /// Without `fsync`, a commit still survives a crash of the server's processes.
@@ -30,7 +30,7 @@ const SETTINGS: [&str; 4] = [
 ];
 
 /// It has the role `broker`, which logs in with SCRAM and may create tables.
-pub struct Postgres {
+pub(crate) struct Postgres {
     pub port: u16,
     /// Each is `name=value`, and applies from the next start.
     pub settings: Vec<String>,
@@ -41,7 +41,7 @@ pub struct Postgres {
 
 impl Postgres {
     /// `None` skips the test.
-    pub fn ready() -> Option<Self> {
+    pub(crate) fn ready() -> Option<Self> {
         if interop_skipped("postgresql") {
             return None;
         }
@@ -78,7 +78,7 @@ impl Postgres {
     }
 
     /// Starts an asynchronous standby of this server.
-    pub fn standby(&self) -> Self {
+    pub(crate) fn standby(&self) -> Self {
         let mut standby = Self::without_data();
         let mut copy = standby.command("pg_basebackup");
         copy.args([
@@ -99,7 +99,7 @@ impl Postgres {
     }
 
     /// Starts PgBouncer in transaction mode, with one connection to this server.
-    pub fn pooler(&self) -> Pooler {
+    pub(crate) fn pooler(&self) -> Pooler {
         let port = ports::reserve();
         let settings = format!(
             "[databases]\npostgres = host=127.0.0.1 port={}\n[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {port}\n\
@@ -128,7 +128,7 @@ impl Postgres {
     }
 
     /// Runs a query as another client of a pooler.
-    pub fn sql_through(&self, pooler: &Pooler, query: &str) -> String {
+    pub(crate) fn sql_through(&self, pooler: &Pooler, query: &str) -> String {
         let finished = script::run(
             self.command("psql")
                 .args(["-XAtq", "-c", query, &pooler.url]),
@@ -137,11 +137,11 @@ impl Postgres {
         finished.stdout + &finished.stderr
     }
 
-    pub fn url(&self) -> String {
+    pub(crate) fn url(&self) -> String {
         url_of(self.port)
     }
 
-    pub fn start(&mut self) {
+    pub(crate) fn start(&mut self) {
         let log = self.home.path().join("postgres.log");
         let mut command = self.command("postgres");
         command
@@ -175,7 +175,7 @@ impl Postgres {
     }
 
     /// An immediate shutdown. The next start recovers as after a crash.
-    pub fn kill(&mut self) {
+    pub(crate) fn kill(&mut self) {
         if let Some(mut process) = self.process.take() {
             _ = kill_process(Pid::from_child(&process), Signal::QUIT);
             _ = process.wait();
@@ -183,12 +183,12 @@ impl Postgres {
     }
 
     /// Restarts the server, which then accepts only TLS. `pem` has the certificate and its key.
-    pub fn require_tls(&mut self, pem: &str) {
+    pub(crate) fn require_tls(&mut self, pem: &str) {
         self.offer_tls(pem, "hostssl");
     }
 
     /// `admitted` is a connection type of `pg_hba.conf`.
-    pub fn offer_tls(&mut self, pem: &str, admitted: &str) {
+    pub(crate) fn offer_tls(&mut self, pem: &str, admitted: &str) {
         self.kill();
         let file = self.home.path().join("server.pem");
         fs::write(&file, pem).unwrap();
@@ -209,7 +209,7 @@ impl Postgres {
     /// Runs statements as the superuser. Returns one line for each row, with `|` between the
     /// values.
     #[track_caller]
-    pub fn sql(&self, statements: &str) -> Vec<String> {
+    pub(crate) fn sql(&self, statements: &str) -> Vec<String> {
         let finished = self.psql(statements);
         assert_eq!(finished.code, Some(0), "{statements}: {}", finished.stderr);
         finished.stdout.lines().map(str::to_owned).collect()
@@ -217,7 +217,7 @@ impl Postgres {
 
     /// Waits until a query succeeds and has at least `count` rows. Returns all of them.
     #[track_caller]
-    pub fn rows(&self, query: &str, count: usize) -> Vec<String> {
+    pub(crate) fn rows(&self, query: &str, count: usize) -> Vec<String> {
         wait::until(&format!("{count} rows of {query}"), STORED, || {
             let finished = self.psql(query);
             let rows: Vec<String> = finished.stdout.lines().map(str::to_owned).collect();
@@ -227,7 +227,7 @@ impl Postgres {
 
     /// The text payloads of a default table, in the order of insertion.
     #[track_caller]
-    pub fn payloads(&self, table: &str, count: usize) -> Vec<String> {
+    pub(crate) fn payloads(&self, table: &str, count: usize) -> Vec<String> {
         self.rows(
             &format!("SELECT convert_from(payload, 'UTF8') FROM {table} ORDER BY id"),
             count,
@@ -236,7 +236,7 @@ impl Postgres {
 
     /// Waits until a connection of the broker waits for a lock.
     #[track_caller]
-    pub fn wait_for_blocked_sink(&self) {
+    pub(crate) fn wait_for_blocked_sink(&self) {
         self.rows(
             "SELECT pid FROM pg_stat_activity WHERE application_name = 'troupemq' AND wait_event_type = 'Lock'",
             1,
@@ -276,7 +276,7 @@ impl Postgres {
     }
 }
 
-pub struct Pooler {
+pub(crate) struct Pooler {
     pub url: String,
     process: Child,
 }
@@ -295,7 +295,7 @@ impl Drop for Postgres {
 }
 
 /// The URL for the role `broker` at a local port.
-pub fn url_of(port: u16) -> String {
+pub(crate) fn url_of(port: u16) -> String {
     format!("postgresql://broker:{PASSWORD}@127.0.0.1:{port}/postgres")
 }
 

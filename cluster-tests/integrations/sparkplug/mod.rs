@@ -15,7 +15,7 @@ use crate::harness::config::{Config, Files};
 use crate::harness::trio::Trio;
 
 /// Turns on `<sparkplug-aware>`. Call it after all other changes.
-pub fn make_aware(config: &mut Config) {
+pub(crate) fn make_aware(config: &mut Config) {
     let aware = "<sparkplug-aware><enabled>true</enabled></sparkplug-aware></mqtt-addons>";
     config.files = Some(Files {
         config: config.xml().replace("</mqtt-addons>", aware),

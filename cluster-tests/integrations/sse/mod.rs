@@ -14,12 +14,12 @@ use crate::harness::client::{Client, Options};
 use crate::harness::config::Config;
 use crate::harness::node::Node;
 
-pub use reader::Reader;
+pub(crate) use reader::Reader;
 
 const ENVELOPE: &str = "<payload-envelope>true</payload-envelope>";
 
 /// An `<sse>` section on a free port.
-pub fn section(inside: &str) -> String {
+pub(crate) fn section(inside: &str) -> String {
     format!("<sse><port>0</port>{inside}</sse>")
 }
 
@@ -33,7 +33,7 @@ fn start(inside: &str) -> (Node, Reader) {
 }
 
 /// The address in the start banner.
-pub fn address(node: &Node) -> SocketAddr {
+pub(crate) fn address(node: &Node) -> SocketAddr {
     let line = crate::harness::wait::until(
         "the banner names the SSE port",
         crate::harness::SOON,

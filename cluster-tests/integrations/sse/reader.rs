@@ -12,13 +12,13 @@ use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 use crate::harness::node::Node;
 use crate::harness::{QUIET, SOON, wait};
 
-pub struct Reader {
+pub(crate) struct Reader {
     client: reqwest::Client,
     base: String,
 }
 
 impl Reader {
-    pub fn of(node: &Node) -> Self {
+    pub(crate) fn of(node: &Node) -> Self {
         let tls = ClientConfig::builder_with_provider(Arc::new(default_provider()))
             .with_safe_default_protocol_versions()
             .unwrap();
@@ -29,7 +29,7 @@ impl Reader {
         )
     }
 
-    pub fn new(base: String, tls: ClientConfig) -> Self {
+    pub(crate) fn new(base: String, tls: ClientConfig) -> Self {
         Self {
             client: reqwest::Client::builder()
                 .tls_backend_preconfigured(tls)
@@ -40,26 +40,26 @@ impl Reader {
         }
     }
 
-    pub fn request(&self, method: Method, target: &str) -> RequestBuilder {
+    pub(crate) fn request(&self, method: Method, target: &str) -> RequestBuilder {
         self.client
             .request(method, format!("{}{target}", self.base))
     }
 
-    pub fn get(&self, target: &str) -> RequestBuilder {
+    pub(crate) fn get(&self, target: &str) -> RequestBuilder {
         self.request(Method::GET, target)
     }
 
-    pub async fn status(&self, target: &str) -> u16 {
+    pub(crate) async fn status(&self, target: &str) -> u16 {
         self.get(target).send().await.unwrap().status().as_u16()
     }
 
-    pub async fn json(&self, target: &str) -> (u16, Value) {
+    pub(crate) async fn json(&self, target: &str) -> (u16, Value) {
         let response = self.get(target).send().await.unwrap();
         (response.status().as_u16(), response.json().await.unwrap())
     }
 
     /// Expects that an `EventSource` is told to try again.
-    pub async fn is_told_to_retry(&self, query: &str) {
+    pub(crate) async fn is_told_to_retry(&self, query: &str) {
         let mut stream = Stream::open(
             self.get(&format!("/mqtt-sse?{query}"))
                 .header("Accept", "text/event-stream"),
@@ -70,23 +70,23 @@ impl Reader {
     }
 
     /// Waits until a number of `/mqtt/stats` has this value.
-    pub async fn stat_becomes(&self, name: &str, value: u64) {
+    pub(crate) async fn stat_becomes(&self, name: &str, value: u64) {
         let has_value = async || (self.json("/mqtt/stats").await.1[name] == value).then_some(());
         wait::until_async(&format!("{name} is {value}"), SOON, has_value).await;
     }
 
-    pub async fn stream(&self, query: &str) -> Stream {
+    pub(crate) async fn stream(&self, query: &str) -> Stream {
         Stream::open(self.get(&format!("/mqtt-sse?{query}"))).await
     }
 }
 
-pub struct Stream {
+pub(crate) struct Stream {
     response: Response,
     buffer: Vec<u8>,
 }
 
 impl Stream {
-    pub async fn open(request: RequestBuilder) -> Self {
+    pub(crate) async fn open(request: RequestBuilder) -> Self {
         let response = request.send().await.unwrap();
         assert_eq!(response.status(), 200);
         assert_eq!(
@@ -113,7 +113,7 @@ impl Stream {
         }
     }
 
-    pub async fn frame(&mut self) -> String {
+    pub(crate) async fn frame(&mut self) -> String {
         timeout(SOON, self.read())
             .await
             .expect("an event in time")
@@ -121,7 +121,7 @@ impl Stream {
     }
 
     /// The data of the next event, or `None` if none comes in time.
-    pub async fn try_data(&mut self, within: Duration) -> Option<String> {
+    pub(crate) async fn try_data(&mut self, within: Duration) -> Option<String> {
         loop {
             let frame = timeout(within, self.read())
                 .await
@@ -143,16 +143,16 @@ impl Stream {
         }
     }
 
-    pub async fn data(&mut self) -> String {
+    pub(crate) async fn data(&mut self) -> String {
         self.try_data(SOON).await.expect("an event in time")
     }
 
-    pub async fn envelope(&mut self) -> Value {
+    pub(crate) async fn envelope(&mut self) -> Value {
         serde_json::from_str(&self.data().await).unwrap()
     }
 
     /// The next envelope's payload, `replay` and `retain`.
-    pub async fn flags(&mut self) -> (String, bool, bool) {
+    pub(crate) async fn flags(&mut self) -> (String, bool, bool) {
         let envelope = self.envelope().await;
         (
             envelope["payload"].as_str().unwrap().to_owned(),
@@ -161,12 +161,12 @@ impl Stream {
         )
     }
 
-    pub async fn nothing(&mut self) {
+    pub(crate) async fn nothing(&mut self) {
         assert_eq!(self.try_data(QUIET).await, None);
     }
 
     /// The first data line of each event until the response ends.
-    pub async fn rest(&mut self) -> Vec<String> {
+    pub(crate) async fn rest(&mut self) -> Vec<String> {
         let mut all = Vec::new();
         while let Some(frame) = timeout(SOON, self.read()).await.expect("the end in time") {
             let data = frame.lines().find_map(|line| line.strip_prefix("data:"));
@@ -176,7 +176,7 @@ impl Stream {
     }
 
     /// Expects the response to end without a further event.
-    pub async fn ends(mut self) {
+    pub(crate) async fn ends(mut self) {
         assert_eq!(
             timeout(SOON, self.read()).await.expect("the end in time"),
             None

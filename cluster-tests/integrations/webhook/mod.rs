@@ -2,7 +2,7 @@
 
 mod dead_letters;
 mod failover;
-pub mod receiver;
+pub(crate) mod receiver;
 mod refusals;
 
 use std::process::Command;

@@ -13,11 +13,11 @@ use crate::harness::{ports, wait};
 
 const ARRIVAL: Duration = Duration::from_secs(60);
 /// In place of a status: close the connection, or serve other requests until the broker does.
-pub const CLOSE: u16 = 998;
-pub const HANG: u16 = 999;
+pub(crate) const CLOSE: u16 = 998;
+pub(crate) const HANG: u16 = 999;
 
 #[derive(Debug, Clone)]
-pub struct Request {
+pub(crate) struct Request {
     pub at: Instant,
     /// The request line and the headers.
     pub head: Vec<String>,
@@ -27,20 +27,20 @@ pub struct Request {
 }
 
 impl Request {
-    pub fn header(&self, name: &str) -> Option<&str> {
+    pub(crate) fn header(&self, name: &str) -> Option<&str> {
         self.head
             .iter()
             .find_map(|line| line.strip_prefix(name)?.strip_prefix(": "))
     }
 
-    pub fn messages(&self) -> Vec<Value> {
+    pub(crate) fn messages(&self) -> Vec<Value> {
         serde_json::from_str::<Value>(&self.body).unwrap()["data"]
             .as_array()
             .unwrap()
             .clone()
     }
 
-    pub fn payloads(&self) -> Vec<String> {
+    pub(crate) fn payloads(&self) -> Vec<String> {
         self.messages()
             .iter()
             .map(|message| message["payload"].as_str().unwrap().to_owned())
@@ -51,14 +51,16 @@ impl Request {
 /// Gives the status and further header lines.
 type Answer = Box<dyn FnMut(&Request) -> (u16, &'static str) + Send>;
 
-pub struct Receiver {
+pub(crate) struct Receiver {
     port: u16,
     state: Arc<Mutex<(Vec<Request>, Answer)>>,
     running: Option<(Arc<AtomicBool>, JoinHandle<()>)>,
 }
 
 impl Receiver {
-    pub fn start(answer: impl FnMut(&Request) -> (u16, &'static str) + Send + 'static) -> Self {
+    pub(crate) fn start(
+        answer: impl FnMut(&Request) -> (u16, &'static str) + Send + 'static,
+    ) -> Self {
         let mut receiver = Self {
             port: ports::reserve(),
             state: Arc::new(Mutex::new((Vec::new(), Box::new(answer)))),
@@ -68,11 +70,11 @@ impl Receiver {
         receiver
     }
 
-    pub fn url(&self) -> String {
+    pub(crate) fn url(&self) -> String {
         format!("http://127.0.0.1:{}/hook?token=hunter2", self.port)
     }
 
-    pub fn listen(&mut self) {
+    pub(crate) fn listen(&mut self) {
         let listener = TcpListener::bind(("127.0.0.1", self.port)).unwrap();
         let state = Arc::clone(&self.state);
         let stop = Arc::new(AtomicBool::new(false));
@@ -91,7 +93,7 @@ impl Receiver {
     }
 
     /// Closes the port, and resets the connections that wait.
-    pub fn stop(&mut self) {
+    pub(crate) fn stop(&mut self) {
         let Some((stop, thread)) = self.running.take() else {
             return;
         };
@@ -100,12 +102,12 @@ impl Receiver {
         _ = thread.join();
     }
 
-    pub fn requests(&self) -> Vec<Request> {
+    pub(crate) fn requests(&self) -> Vec<Request> {
         self.state.lock().unwrap().0.clone()
     }
 
     /// The messages of the requests that succeeded.
-    pub fn accepted(&self) -> Vec<Value> {
+    pub(crate) fn accepted(&self) -> Vec<Value> {
         self.requests()
             .iter()
             .filter(|request| request.status < 300)
@@ -115,7 +117,7 @@ impl Receiver {
 
     /// Waits for `count` accepted messages, and returns their payloads.
     #[track_caller]
-    pub fn payloads(&self, count: usize) -> Vec<String> {
+    pub(crate) fn payloads(&self, count: usize) -> Vec<String> {
         let messages = wait::until(&format!("{count} messages arrive"), ARRIVAL, || {
             Some(self.accepted()).filter(|all| all.len() >= count)
         });

@@ -7,7 +7,7 @@ use crate::harness::node::Node;
 use crate::harness::{QUIET, SOON};
 
 /// All add-on counters in HiveMQ's documentation, without the prefix `com.hivemq.messages.`.
-pub const NAMES: [&str; 19] = [
+pub(crate) const NAMES: [&str; 19] = [
     "expired-messages",
     "expired.topic.dropped.count",
     "expired.topic.expired.count",
@@ -30,10 +30,10 @@ pub const NAMES: [&str; 19] = [
 ];
 
 /// Counter changes by name.
-pub type Moves = BTreeMap<&'static str, i64>;
+pub(crate) type Moves = BTreeMap<&'static str, i64>;
 
 /// Builds the expected changes.
-pub fn moves(all: &[(&'static str, i64)]) -> Moves {
+pub(crate) fn moves(all: &[(&'static str, i64)]) -> Moves {
     let mut moves = Moves::new();
     for (name, by) in all {
         assert!(NAMES.contains(name), "{name}");
@@ -43,14 +43,14 @@ pub fn moves(all: &[(&'static str, i64)]) -> Moves {
 }
 
 /// The counters of one node, or their sums over a cluster.
-pub struct Counters<'a> {
+pub(crate) struct Counters<'a> {
     nodes: Vec<&'a Node>,
     before: Moves,
 }
 
 impl<'a> Counters<'a> {
     /// Takes a baseline once the counters are stable.
-    pub fn of(nodes: &[&'a Node]) -> Self {
+    pub(crate) fn of(nodes: &[&'a Node]) -> Self {
         let mut counters = Self {
             nodes: nodes.to_vec(),
             before: Moves::new(),
@@ -61,7 +61,7 @@ impl<'a> Counters<'a> {
 
     /// Waits until exactly these counters have changed by exactly these amounts since the last
     /// call, and stay there.
-    pub fn moved(&mut self, what: &str, expected: &Moves) {
+    pub(crate) fn moved(&mut self, what: &str, expected: &Moves) {
         let deadline = Instant::now() + SOON;
         let mut moved = self.since();
         while moved != *expected && Instant::now() < deadline {

@@ -4,7 +4,7 @@
 mod carried;
 mod cases;
 mod cluster;
-pub mod counters;
+pub(crate) mod counters;
 mod dropped;
 mod expired_and_dead;
 mod in_flight;

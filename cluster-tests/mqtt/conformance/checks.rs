@@ -16,7 +16,7 @@ const ALONE: &str = "*/client-id-1-to-23";
 
 /// The addresses of a broker or a load balancer.
 #[derive(Debug, Clone, Copy)]
-pub struct Target {
+pub(crate) struct Target {
     pub mqtt: SocketAddr,
     pub websocket: SocketAddr,
     /// Further arguments of the script.
@@ -25,7 +25,7 @@ pub struct Target {
 
 /// The result of each check, by name.
 #[derive(Debug, Default)]
-pub struct Outcome {
+pub(crate) struct Outcome {
     pub passed: BTreeSet<String>,
     /// With the reason that the script gives.
     pub skipped: BTreeMap<String, String>,
@@ -33,7 +33,7 @@ pub struct Outcome {
 
 /// Which checks run.
 #[derive(Debug, Clone, Copy)]
-pub enum Which<'a> {
+pub(crate) enum Which<'a> {
     All,
     Only(&'a str),
     /// All but these.
@@ -41,7 +41,7 @@ pub enum Which<'a> {
 }
 
 /// The names of all checks.
-pub fn listed() -> Vec<String> {
+pub(crate) fn listed() -> Vec<String> {
     static LISTED: LazyLock<Vec<String>> = LazyLock::new(|| {
         let finished = run(script().arg("--list"), WITHIN);
         assert_eq!(finished.code, Some(0), "{}", finished.stderr);
@@ -59,7 +59,7 @@ fn names(stdout: &str) -> Vec<String> {
 }
 
 /// Runs each check once, and panics if any fails.
-pub fn run_checks(target: Target, which: Which<'_>) -> Outcome {
+pub(crate) fn run_checks(target: Target, which: Which<'_>) -> Outcome {
     let mut outcome = Outcome::default();
     match which {
         Which::All => {
@@ -131,7 +131,7 @@ fn script() -> Command {
 }
 
 /// Writes lines for the summary of `make test`.
-pub fn report(name: &str, text: &str) {
+pub(crate) fn report(name: &str, text: &str) {
     println!("{text}");
     let directory = repository().join("target/conformance");
     fs::create_dir_all(&directory).expect("a directory for the report");

@@ -14,7 +14,7 @@ const VERSIONS: [ProtocolVersion; 2] = [ProtocolVersion::V3_1_1, ProtocolVersion
 const CLIENT_ID_MAX: usize = 23;
 
 /// A CONNECT with the given flags and payload.
-pub fn connect(version: ProtocolVersion, flags: u8, payload: &[u8]) -> Vec<u8> {
+pub(crate) fn connect(version: ProtocolVersion, flags: u8, payload: &[u8]) -> Vec<u8> {
     let (level, properties): (u8, &[u8]) = if version == ProtocolVersion::V5 {
         (5, &[0])
     } else {
@@ -31,7 +31,7 @@ pub fn connect(version: ProtocolVersion, flags: u8, payload: &[u8]) -> Vec<u8> {
 }
 
 /// A length-prefixed MQTT string.
-pub fn text(value: &str) -> Vec<u8> {
+pub(crate) fn text(value: &str) -> Vec<u8> {
     [
         &u16::try_from(value.len()).expect("short").to_be_bytes()[..],
         value.as_bytes(),
@@ -40,7 +40,11 @@ pub fn text(value: &str) -> Vec<u8> {
 }
 
 /// Sends a CONNECT that must be refused, and returns the Reason Code sent before the close, if any.
-pub async fn refusal(node: &Node, version: ProtocolVersion, packet: &[u8]) -> Option<ReasonCode> {
+pub(crate) async fn refusal(
+    node: &Node,
+    version: ProtocolVersion,
+    packet: &[u8],
+) -> Option<ReasonCode> {
     let mut client = Client::raw(node.mqtt(), version).await.expect("a socket");
     client.send_bytes(packet).await.expect("sent");
     let mut code = None;

@@ -11,7 +11,7 @@ use crate::harness::permit::{Weight, acquire};
 
 const PACKET_SIZE_MAX: u32 = 4096;
 
-pub fn config() -> Config {
+pub(crate) fn config() -> Config {
     let mqtt = format!(
         "<packets><max-packet-size>{PACKET_SIZE_MAX}</max-packet-size></packets><quality-of-service><max-qos>1</max-qos></quality-of-service>\
          <retained-messages><enabled>false</enabled></retained-messages><wildcard-subscriptions><enabled>false</enabled></wildcard-subscriptions>\

@@ -19,7 +19,7 @@ const NORMATIVE: &str = "cluster-tests/mqtt/conformance/mod.rs::normative_statem
 const TRANSITIONS: &str = "cluster-tests/mqtt/conformance/transitions/mod.rs::sessions_keep_every_guarantee_in_every_transition";
 
 /// A version of the standard, with the number of statements in its Appendix B.
-pub struct Version {
+pub(crate) struct Version {
     pub name: &'static str,
     /// How `normative.py` names it.
     pub prefix: &'static str,
@@ -29,7 +29,7 @@ pub struct Version {
     late: &'static [(&'static str, u32)],
 }
 
-pub const VERSIONS: [Version; 2] = [
+pub(crate) const VERSIONS: [Version; 2] = [
     Version {
         name: "MQTT 3.1.1",
         prefix: "311",
@@ -48,14 +48,14 @@ pub const VERSIONS: [Version; 2] = [
 
 /// The side that a statement applies to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Side {
+pub(crate) enum Side {
     Server,
     Client,
     Both,
 }
 
 #[derive(Debug)]
-pub struct Statement {
+pub(crate) struct Statement {
     pub id: String,
     pub side: Side,
     text: String,
@@ -69,7 +69,7 @@ pub struct Statement {
 
 impl Statement {
     /// All tests that the proof rests on, as `path::function`.
-    pub fn tests(&self) -> Vec<&str> {
+    pub(crate) fn tests(&self) -> Vec<&str> {
         let runners = [
             (&self.normative, NORMATIVE),
             (&self.transitions, TRANSITIONS),
@@ -91,7 +91,7 @@ impl Statement {
 }
 
 impl Version {
-    pub fn statements(&self) -> Vec<Statement> {
+    pub(crate) fn statements(&self) -> Vec<Statement> {
         let text =
             fs::read_to_string(directory().join(self.file)).expect("the list is in the repository");
         parse(&text, self.prefix).unwrap_or_else(|error| panic!("{}:{error}", self.file))

@@ -3,11 +3,11 @@
 //! `manifest` maps each statement to its proofs. The checks of `normative.py` run against one node,
 //! a restricted node and three nodes. The other modules cover what those checks leave out.
 
-pub mod checks;
+pub(crate) mod checks;
 mod connect;
 mod flow;
 mod limited;
-pub mod manifest;
+pub(crate) mod manifest;
 mod subscribe;
 mod three_nodes;
 mod transitions;

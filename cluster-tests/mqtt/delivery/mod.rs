@@ -10,7 +10,7 @@ mod failover_qos2;
 mod order;
 mod overlapping;
 mod payload;
-pub mod properties;
+pub(crate) mod properties;
 mod qos2;
 mod refusals;
 mod subscription_identifiers;

@@ -14,16 +14,16 @@ use crate::harness::config::Config;
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 
-pub const VERSIONS: [ProtocolVersion; 3] = [
+pub(crate) const VERSIONS: [ProtocolVersion; 3] = [
     ProtocolVersion::V3_1,
     ProtocolVersion::V3_1_1,
     ProtocolVersion::V5,
 ];
-pub const LEVELS: [QoS; 3] = [QoS::AtMostOnce, QoS::AtLeastOnce, QoS::ExactlyOnce];
+pub(crate) const LEVELS: [QoS; 3] = [QoS::AtMostOnce, QoS::AtLeastOnce, QoS::ExactlyOnce];
 /// Long enough not to expire during a test.
 const EXPIRY_S: u32 = 3_000;
 
-pub fn options(qos: QoS) -> SubscriptionOptions {
+pub(crate) fn options(qos: QoS) -> SubscriptionOptions {
     SubscriptionOptions {
         qos,
         no_local: false,
@@ -33,7 +33,7 @@ pub fn options(qos: QoS) -> SubscriptionOptions {
 }
 
 /// A name for client ids and topics.
-pub fn name(version: ProtocolVersion) -> &'static str {
+pub(crate) fn name(version: ProtocolVersion) -> &'static str {
     match version {
         ProtocolVersion::V3_1 => "v31",
         ProtocolVersion::V3_1_1 => "v311",
@@ -42,7 +42,7 @@ pub fn name(version: ProtocolVersion) -> &'static str {
 }
 
 /// Every property that a client's PUBLISH may have, except a Topic Alias.
-pub fn all_properties(text: bool) -> PublishProperties {
+pub(crate) fn all_properties(text: bool) -> PublishProperties {
     let property = |name: &str, value: &str| (name.into(), value.into());
     PublishProperties {
         payload_format_indicator: Some(text),
@@ -65,7 +65,7 @@ pub fn all_properties(text: bool) -> PublishProperties {
 }
 
 /// A message with all properties.
-pub fn full(topic: &str, payload: &str, qos: QoS, retain: bool) -> Publish {
+pub(crate) fn full(topic: &str, payload: &str, qos: QoS, retain: bool) -> Publish {
     Publish {
         retain,
         properties: all_properties(true),
@@ -75,7 +75,7 @@ pub fn full(topic: &str, payload: &str, qos: QoS, retain: bool) -> Publish {
 
 /// The message that a subscriber should receive.
 #[derive(Debug, Clone)]
-pub struct Expected {
+pub(crate) struct Expected {
     pub message: Publish,
     pub qos: QoS,
     pub retain: bool,
@@ -84,7 +84,7 @@ pub struct Expected {
 
 impl Expected {
     #[track_caller]
-    pub fn check(&self, received: &Publish, version: ProtocolVersion, what: &str) {
+    pub(crate) fn check(&self, received: &Publish, version: ProtocolVersion, what: &str) {
         let sent = &self.message;
         assert_eq!(
             (&received.topic, &received.payload),
@@ -119,7 +119,7 @@ impl Expected {
 }
 
 /// The subscriber of each protocol version and granted QoS.
-pub struct Subscriber {
+pub(crate) struct Subscriber {
     pub options: Options,
     pub qos: QoS,
     pub client: Option<Client>,
@@ -127,7 +127,7 @@ pub struct Subscriber {
 
 /// Persistent subscribers of `filter`, connected to `address`; those of MQTT 5 with the
 /// Subscription Identifier `1 + granted QoS`.
-pub async fn subscribers(
+pub(crate) async fn subscribers(
     address: std::net::SocketAddr,
     prefix: &str,
     filter: &str,
@@ -161,7 +161,7 @@ fn identifier(version: ProtocolVersion, qos: QoS) -> Option<u32> {
 impl Subscriber {
     /// The messages that this subscriber should receive. QoS 0 is delivered only while it is
     /// connected.
-    pub fn expects(&self, messages: &[Publish], connected: bool) -> Vec<Expected> {
+    pub(crate) fn expects(&self, messages: &[Publish], connected: bool) -> Vec<Expected> {
         let copy = |message: &Publish| Expected {
             message: message.clone(),
             qos: message.qos.min(self.qos),
@@ -177,7 +177,7 @@ impl Subscriber {
             .collect()
     }
 
-    pub async fn receives(&mut self, expected: &[Expected], what: &str) {
+    pub(crate) async fn receives(&mut self, expected: &[Expected], what: &str) {
         let what = format!("{what} {}", self.options.client_id());
         let version = self.options.version();
         let client = self.client.as_mut().expect("connected");
@@ -200,13 +200,13 @@ impl Subscriber {
         );
     }
 
-    pub async fn sleep(&mut self) {
+    pub(crate) async fn sleep(&mut self) {
         if let Some(client) = self.client.take() {
             client.disconnect().await;
         }
     }
 
-    pub async fn wake(&mut self, address: std::net::SocketAddr) {
+    pub(crate) async fn wake(&mut self, address: std::net::SocketAddr) {
         let client = Client::connect(address, &self.options).await;
         assert!(client.session_present() || client.version == ProtocolVersion::V3_1);
         self.client = Some(client);
@@ -214,14 +214,14 @@ impl Subscriber {
 }
 
 /// One message of each QoS.
-pub fn of_each_qos(topic: &str) -> Vec<Publish> {
+pub(crate) fn of_each_qos(topic: &str) -> Vec<Publish> {
     LEVELS
         .iter()
         .map(|qos| full(topic, &format!("{qos:?}"), *qos, false))
         .collect()
 }
 
-pub async fn publish_all(address: std::net::SocketAddr, messages: &[Publish]) {
+pub(crate) async fn publish_all(address: std::net::SocketAddr, messages: &[Publish]) {
     let mut publisher = Client::connect(address, &Options::v5("publisher")).await;
     for message in messages {
         publisher
@@ -387,7 +387,7 @@ async fn a_will_arrives_whole() {
 
 /// Subscription options of one filter.
 #[derive(Debug, Clone, Copy)]
-pub struct Choice {
+pub(crate) struct Choice {
     pub no_local: bool,
     pub retain_as_published: bool,
     pub identifier: Option<u32>,
@@ -396,7 +396,7 @@ pub struct Choice {
 
 impl Choice {
     /// Returns one of eight combinations.
-    pub fn number(n: u32, qos: QoS) -> Self {
+    pub(crate) fn number(n: u32, qos: QoS) -> Self {
         let identifier = (n & 4 != 0).then_some(10 + qos as u32);
         Self {
             no_local: n & 1 != 0,
@@ -406,7 +406,7 @@ impl Choice {
         }
     }
 
-    pub async fn subscribe(self, client: &mut Client, filter: &str) {
+    pub(crate) async fn subscribe(self, client: &mut Client, filter: &str) {
         let Self {
             no_local,
             retain_as_published,
@@ -449,7 +449,7 @@ fn copies(choices: &[Choice], message: &Publish, own: bool) -> Vec<Expected> {
 }
 
 /// A client with overlapping subscriptions.
-pub struct Overlapping {
+pub(crate) struct Overlapping {
     pub options: Options,
     pub topic: String,
     pub choices: [Choice; 2],
@@ -457,7 +457,7 @@ pub struct Overlapping {
 
 impl Overlapping {
     /// All pairs of choices for a literal and a wildcard filter.
-    pub fn all() -> Vec<Self> {
+    pub(crate) fn all() -> Vec<Self> {
         let pairs = (0..64).map(|n| {
             let choices = [
                 Choice::number(n % 8, QoS::AtLeastOnce),
@@ -472,7 +472,7 @@ impl Overlapping {
         pairs.collect()
     }
 
-    pub async fn subscribe(&self, client: &mut Client) {
+    pub(crate) async fn subscribe(&self, client: &mut Client) {
         let wildcard = self.topic.replace("/x", "/+");
         for (choice, filter) in self.choices.iter().zip([&self.topic, &wildcard]) {
             choice.subscribe(client, filter).await;
@@ -480,7 +480,7 @@ impl Overlapping {
     }
 
     /// Messages of QoS 2 and 1 that others publish, with and without RETAIN.
-    pub fn messages(&self) -> [Publish; 4] {
+    pub(crate) fn messages(&self) -> [Publish; 4] {
         [
             (QoS::ExactlyOnce, false),
             (QoS::ExactlyOnce, true),
@@ -490,7 +490,13 @@ impl Overlapping {
         .map(|(qos, retain)| full(&self.topic, &format!("{qos:?} {retain}"), qos, retain))
     }
 
-    pub async fn receives(&self, client: &mut Client, messages: &[Publish], own: bool, what: &str) {
+    pub(crate) async fn receives(
+        &self,
+        client: &mut Client,
+        messages: &[Publish],
+        own: bool,
+        what: &str,
+    ) {
         let what = format!("{what} {:?}", self.choices);
         let mut expected: Vec<_> = messages
             .iter()

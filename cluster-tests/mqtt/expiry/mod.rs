@@ -2,4 +2,4 @@
 
 mod cases;
 mod failover;
-pub mod wall_clock;
+pub(crate) mod wall_clock;

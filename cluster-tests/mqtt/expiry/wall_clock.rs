@@ -23,11 +23,11 @@ const CLIENTS: usize = 12;
 const INTERVAL_S: u32 = 600;
 
 /// The wall clock of one node.
-pub struct WallClock(TempDir);
+pub(crate) struct WallClock(TempDir);
 
 impl WallClock {
     /// Takes effect at the node's next start. Returns `None` if libfaketime is not installed.
-    pub fn of(node: &mut Node, offset_s: i32) -> Option<Self> {
+    pub(crate) fn of(node: &mut Node, offset_s: i32) -> Option<Self> {
         let library = PathBuf::from(format!(
             "/usr/lib/{}-linux-gnu/faketime/libfaketimeMT.so.1",
             std::env::consts::ARCH
@@ -50,7 +50,7 @@ impl WallClock {
         Some(clock)
     }
 
-    pub fn set(&self, offset_s: i32) {
+    pub(crate) fn set(&self, offset_s: i32) {
         let next = self.0.path().join("next");
         fs::write(&next, format!("{offset_s:+}\n")).unwrap();
         fs::rename(next, self.0.path().join("offset")).unwrap();

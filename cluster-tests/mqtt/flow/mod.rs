@@ -23,9 +23,9 @@ use crate::harness::SOON;
 use crate::harness::client::{Client, Options, publish};
 use crate::harness::config::{Config, NO_GRACE_PERIOD};
 
-pub const DROPPED: &str = "com_hivemq_messages_dropped_count";
+pub(crate) const DROPPED: &str = "com_hivemq_messages_dropped_count";
 
-pub fn queues(inside: &str) -> Config {
+pub(crate) fn queues(inside: &str) -> Config {
     Config {
         mqtt: format!("<queued-messages>{inside}</queued-messages>"),
         ..Config::default()
@@ -33,18 +33,18 @@ pub fn queues(inside: &str) -> Config {
 }
 
 /// Like `queues`, for a test that needs a stored queue to be full at `max-queue-size`.
-pub fn without_grace_period(inside: &str) -> Config {
+pub(crate) fn without_grace_period(inside: &str) -> Config {
     queues(&format!("{inside}{NO_GRACE_PERIOD}"))
 }
 
-pub async fn subscriber(node: SocketAddr, options: &Options, filter: &str) -> Client {
+pub(crate) async fn subscriber(node: SocketAddr, options: &Options, filter: &str) -> Client {
     let mut client = Client::connect(node, options).await;
     client.subscribe(filter, QoS::AtLeastOnce).await;
     client
 }
 
 /// Connects a publisher that sends numbered QoS 1 messages without waiting.
-pub async fn burst(node: SocketAddr, topic: &str, count: usize) -> Client {
+pub(crate) async fn burst(node: SocketAddr, topic: &str, count: usize) -> Client {
     let mut client = Client::connect(node, &Options::v3(&format!("to-{topic}"))).await;
     for number in 0..count {
         client
@@ -59,13 +59,13 @@ pub async fn burst(node: SocketAddr, topic: &str, count: usize) -> Client {
     client
 }
 
-pub async fn acknowledged(publisher: &mut Client) {
+pub(crate) async fn acknowledged(publisher: &mut Client) {
     while publisher.session.unacknowledged() > 0 {
         publisher.step(SOON).await.unwrap();
     }
 }
 
-pub async fn expect(subscriber: &mut Client, numbers: Range<usize>) {
+pub(crate) async fn expect(subscriber: &mut Client, numbers: Range<usize>) {
     for number in numbers {
         assert_eq!(subscriber.text().await.trim(), number.to_string());
     }

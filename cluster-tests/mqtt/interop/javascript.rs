@@ -47,7 +47,7 @@ fn passes(script: &str, arguments: &[String]) {
 
 /// The directory with MQTT.js and the browser driver: `TROUPEMQ_NODE_MODULES`, or the one that
 /// `make test-needs` installs.
-pub fn modules() -> PathBuf {
+pub(crate) fn modules() -> PathBuf {
     let path = std::env::var_os("TROUPEMQ_NODE_MODULES")
         .map_or_else(|| repository().join(".node/node_modules"), PathBuf::from);
     assert!(

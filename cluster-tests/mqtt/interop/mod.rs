@@ -1,5 +1,5 @@
 //! Interoperability tests with third-party MQTT clients.
 
-pub mod javascript;
+pub(crate) mod javascript;
 mod mosquitto;
-pub mod python;
+pub(crate) mod python;

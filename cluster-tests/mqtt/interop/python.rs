@@ -13,7 +13,7 @@ use crate::harness::trio::Trio;
 
 const WITHIN: Duration = Duration::from_secs(90);
 
-pub fn passes(script: &str, arguments: &[String]) {
+pub(crate) fn passes(script: &str, arguments: &[String]) {
     let mut command = Command::new(python());
     command
         .arg("-B")

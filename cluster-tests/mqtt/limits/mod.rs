@@ -9,5 +9,5 @@ mod memory_cases;
 mod memory_queues;
 mod rates;
 mod settings;
-pub mod subscriptions;
+pub(crate) mod subscriptions;
 mod unstable_clients;

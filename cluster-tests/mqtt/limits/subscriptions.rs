@@ -52,7 +52,7 @@ async fn suback(client: &mut Client, packet_id: PacketId) -> Vec<ReasonCode> {
 }
 
 /// Subscribes with one packet.
-pub async fn subscribe_all(client: &mut Client, filters: impl IntoIterator<Item = String>) {
+pub(crate) async fn subscribe_all(client: &mut Client, filters: impl IntoIterator<Item = String>) {
     let packet_id = send_subscribe(client, filters).await;
     assert!(
         suback(client, packet_id)

@@ -16,7 +16,7 @@ use crate::harness::trio::Trio;
 
 /// Clients, and the sessions that the broker must have for them.
 #[derive(Default)]
-pub struct Fleet {
+pub(crate) struct Fleet {
     pub sessions: Sessions,
     /// Each connected client with its node.
     clients: BTreeMap<String, (usize, Client)>,
@@ -24,7 +24,7 @@ pub struct Fleet {
 
 impl Fleet {
     /// A client whose id begins with `stored` has a persistent session.
-    pub async fn connect(&mut self, trio: &Trio, node: usize, id: &str) {
+    pub(crate) async fn connect(&mut self, trio: &Trio, node: usize, id: &str) {
         let options = if id.starts_with("stored") {
             Options::v5(id).persistent()
         } else {
@@ -40,7 +40,7 @@ impl Fleet {
         self.sessions.insert(id.to_owned(), true);
     }
 
-    pub async fn disconnect(&mut self, id: &str) {
+    pub(crate) async fn disconnect(&mut self, id: &str) {
         self.clients
             .remove(id)
             .expect("a connected client")
@@ -50,7 +50,7 @@ impl Fleet {
         self.note_disconnect(id);
     }
 
-    pub fn note_kill(&mut self, killed: usize) {
+    pub(crate) fn note_kill(&mut self, killed: usize) {
         let lost: Vec<_> = self
             .clients
             .extract_if(.., |_, (node, _)| *node == killed)
@@ -65,7 +65,7 @@ impl Fleet {
     }
 
     /// Adds a client that the test connects itself.
-    pub fn note(&mut self, id: &str, connected: bool) {
+    pub(crate) fn note(&mut self, id: &str, connected: bool) {
         self.sessions.insert(id.to_owned(), connected);
     }
 }

@@ -9,18 +9,18 @@ mod slow_subscribers;
 mod stored;
 mod streams;
 mod subscriber;
-pub mod table;
+pub(crate) mod table;
 
 use troupemq_mqtt::packet::Publish;
 
 use crate::harness::config::{Config, Files};
 use crate::harness::node::Node;
 
-pub const ALL: &str = "$presence/#";
+pub(crate) const ALL: &str = "$presence/#";
 const SYNC: &str = "$presence-sync";
 
 /// Enables presence. Later changes to `config` have no effect.
-pub fn enable(config: &mut Config) {
+pub(crate) fn enable(config: &mut Config) {
     let xml = config.xml().replace(
         "<mqtt-addons>",
         "<mqtt-addons><presence-topic><enabled>true</enabled></presence-topic>",
@@ -43,7 +43,7 @@ fn queue_of(size: usize) -> String {
 /// Splits the user properties of a lifecycle event into those of its CONNECT and the version, which
 /// must be the last.
 #[track_caller]
-pub fn split_version(event: &Publish) -> (Vec<(&str, &str)>, u64) {
+pub(crate) fn split_version(event: &Publish) -> (Vec<(&str, &str)>, u64) {
     let mut properties: Vec<_> = event
         .properties
         .user_properties

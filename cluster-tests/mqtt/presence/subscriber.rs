@@ -14,7 +14,7 @@ use super::{ALL, SYNC};
 use crate::harness::SOON;
 use crate::harness::client::{Client, Options};
 
-pub fn options(qos: QoS, retain_handling: RetainHandling) -> SubscriptionOptions {
+pub(crate) fn options(qos: QoS, retain_handling: RetainHandling) -> SubscriptionOptions {
     SubscriptionOptions {
         qos,
         no_local: false,
@@ -24,7 +24,7 @@ pub fn options(qos: QoS, retain_handling: RetainHandling) -> SubscriptionOptions
 }
 
 /// Subscribes to the filters in one SUBSCRIBE.
-pub async fn subscribe_together(client: &mut Client, filters: &[(&str, QoS)]) {
+pub(crate) async fn subscribe_together(client: &mut Client, filters: &[(&str, QoS)]) {
     let request = |(filter, qos): &(&str, QoS)| SubscriptionRequest {
         filter: (*filter).into(),
         options: options(*qos, RetainHandling::Send),
@@ -46,7 +46,7 @@ pub async fn subscribe_together(client: &mut Client, filters: &[(&str, QoS)]) {
 }
 
 /// The messages before the next `$presence-sync`, which must give their number, and that message.
-pub async fn until_sync(client: &mut Client) -> (Vec<Publish>, Publish) {
+pub(crate) async fn until_sync(client: &mut Client) -> (Vec<Publish>, Publish) {
     let mut messages = Vec::new();
     loop {
         let message = client.message().await;
@@ -61,7 +61,7 @@ pub async fn until_sync(client: &mut Client) -> (Vec<Publish>, Publish) {
     }
 }
 
-pub struct Subscriber {
+pub(crate) struct Subscriber {
     pub client: Client,
     pub table: Table,
     /// The states of this connection, in order.
@@ -72,7 +72,7 @@ pub struct Subscriber {
 
 impl Subscriber {
     /// `table` is what it knows from earlier connections.
-    pub fn new(client: Client, table: Table) -> Self {
+    pub(crate) fn new(client: Client, table: Table) -> Self {
         Self {
             client,
             table,
@@ -82,21 +82,21 @@ impl Subscriber {
     }
 
     /// Subscribes to all clients, and reads the first part.
-    pub async fn start(address: SocketAddr, options: &Options, qos: QoS) -> Self {
+    pub(crate) async fn start(address: SocketAddr, options: &Options, qos: QoS) -> Self {
         let mut subscriber = Self::new(Client::connect(address, options).await, Table::default());
         subscribe_together(&mut subscriber.client, &[(ALL, qos), (SYNC, qos)]).await;
         subscriber.read_first_part().await;
         subscriber
     }
 
-    pub async fn read_first_part(&mut self) {
+    pub(crate) async fn read_first_part(&mut self) {
         for message in until_sync(&mut self.client).await.0 {
             assert!(message.retain, "{message:?}");
             self.apply(&message);
         }
     }
 
-    pub fn apply(&mut self, message: &Publish) -> State {
+    pub(crate) fn apply(&mut self, message: &Publish) -> State {
         let state = State::parse(&message.payload);
         let id = &state.client_id;
         let version = Some(state.version);
@@ -113,14 +113,14 @@ impl Subscriber {
     }
 
     /// The next message, which must be a change.
-    pub async fn change(&mut self) -> State {
+    pub(crate) async fn change(&mut self) -> State {
         let message = self.client.message().await;
         assert!(!message.retain, "{message:?}");
         self.apply(&message)
     }
 
     /// The short form of the next changes.
-    pub async fn changes(&mut self, count: usize) -> Vec<String> {
+    pub(crate) async fn changes(&mut self, count: usize) -> Vec<String> {
         let mut changes = Vec::new();
         for _ in 0..count {
             changes.push(self.change().await.short());
@@ -130,7 +130,7 @@ impl Subscriber {
 
     /// Reads until the table has exactly these sessions.
     #[track_caller]
-    pub fn reach(&mut self, expected: &Sessions) -> impl Future<Output = ()> {
+    pub(crate) fn reach(&mut self, expected: &Sessions) -> impl Future<Output = ()> {
         let caller = std::panic::Location::caller();
         async move {
             while self.table.sessions() != *expected {
@@ -150,7 +150,7 @@ impl Subscriber {
     }
 
     /// Disconnects, and returns the table.
-    pub async fn leave(self) -> Table {
+    pub(crate) async fn leave(self) -> Table {
         self.client.disconnect().await;
         self.table
     }

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 /// Each client id that has a session, and whether it is connected.
-pub type Sessions = BTreeMap<String, bool>;
+pub(crate) type Sessions = BTreeMap<String, bool>;
 
-pub fn sessions(list: &[(&str, bool)]) -> Sessions {
+pub(crate) fn sessions(list: &[(&str, bool)]) -> Sessions {
     list.iter()
         .map(|(id, connected)| ((*id).to_owned(), *connected))
         .collect()
@@ -15,7 +15,7 @@ pub fn sessions(list: &[(&str, bool)]) -> Sessions {
 
 /// One presence message.
 #[derive(Debug, Clone)]
-pub struct State {
+pub(crate) struct State {
     pub client_id: String,
     pub connected: bool,
     pub ended: bool,
@@ -24,7 +24,7 @@ pub struct State {
 }
 
 impl State {
-    pub fn parse(payload: impl AsRef<[u8]>) -> Self {
+    pub(crate) fn parse(payload: impl AsRef<[u8]>) -> Self {
         let json: Value = serde_json::from_slice(payload.as_ref()).expect("a state is JSON");
         let (Some(client_id), Some(connected), Some(version)) = (
             json["clientId"].as_str(),
@@ -43,7 +43,7 @@ impl State {
     }
 
     /// The client id, and `connected`, `offline` or `ended`.
-    pub fn short(&self) -> String {
+    pub(crate) fn short(&self) -> String {
         let status = match (self.connected, self.ended) {
             (true, false) => "connected",
             (false, false) => "offline",
@@ -57,29 +57,29 @@ impl State {
 /// The last state of each client. It only applies messages, and deletes nothing on
 /// `$presence-sync`.
 #[derive(Debug, Default)]
-pub struct Table(BTreeMap<String, State>);
+pub(crate) struct Table(BTreeMap<String, State>);
 
 impl Table {
     /// Returns the version of the state that is replaced.
-    pub fn apply(&mut self, state: State) -> Option<u64> {
+    pub(crate) fn apply(&mut self, state: State) -> Option<u64> {
         self.0
             .insert(state.client_id.clone(), state)
             .map(|replaced| replaced.version)
     }
 
     /// The client's last version, also if its session has ended.
-    pub fn version(&self, client_id: &str) -> Option<u64> {
+    pub(crate) fn version(&self, client_id: &str) -> Option<u64> {
         self.0.get(client_id).map(|state| state.version)
     }
 
-    pub fn sessions(&self) -> Sessions {
+    pub(crate) fn sessions(&self) -> Sessions {
         self.stored()
             .map(|state| (state.client_id.clone(), state.connected))
             .collect()
     }
 
     /// The version of each session.
-    pub fn versions(&self) -> BTreeMap<String, u64> {
+    pub(crate) fn versions(&self) -> BTreeMap<String, u64> {
         self.stored()
             .map(|state| (state.client_id.clone(), state.version))
             .collect()
@@ -90,7 +90,7 @@ impl Table {
     }
 
     /// A line for each client that the table has wrong.
-    pub fn differences(&self, expected: &Sessions) -> Vec<String> {
+    pub(crate) fn differences(&self, expected: &Sessions) -> Vec<String> {
         let actual = self.sessions();
         let ids = expected
             .keys()

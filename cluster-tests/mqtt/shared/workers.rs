@@ -11,22 +11,28 @@ use crate::harness::client::{Client, Options, publish};
 use crate::harness::{SOON, wait};
 
 /// The keys of `publish_rounds`. They fit into the broker's Receive Maximum.
-pub const KEYS: usize = 10;
+pub(crate) const KEYS: usize = 10;
 
 /// For each key, the number of each message and its member, in the order of their arrival.
 type Arrivals = BTreeMap<usize, Vec<(usize, &'static str)>>;
 
 #[derive(Default)]
-pub struct Workers(Arc<Mutex<Arrivals>>);
+pub(crate) struct Workers(Arc<Mutex<Arrivals>>);
 
 impl Workers {
-    pub async fn join(&self, address: SocketAddr, name: &'static str, filter: &str, qos: QoS) {
+    pub(crate) async fn join(
+        &self,
+        address: SocketAddr,
+        name: &'static str,
+        filter: &str,
+        qos: QoS,
+    ) {
         self.run(name, member(address, name, filter, qos).await);
     }
 
     /// Receives and acknowledges messages until the connection ends. Each payload begins with a key
     /// and a number.
-    pub fn run(&self, name: &'static str, mut client: Client) {
+    pub(crate) fn run(&self, name: &'static str, mut client: Client) {
         let arrivals = Arc::clone(&self.0);
         tokio::spawn(async move {
             while let Ok(message) = client.try_message(10 * SOON).await {
@@ -44,7 +50,7 @@ impl Workers {
 
     /// Waits for a key's message with the number `count - 1`, and asserts that all earlier ones
     /// came before it, in order.
-    pub async fn expect_key(&self, key: usize, count: usize) {
+    pub(crate) async fn expect_key(&self, key: usize, count: usize) {
         let has_last = |arrivals: &&Vec<(usize, &str)>| {
             arrivals.iter().any(|(number, _)| *number == count - 1)
         };
@@ -68,7 +74,7 @@ impl Workers {
 
     /// Like `expect_key`, for all keys. Returns each key's member, which must be the same in all of
     /// `rounds`.
-    pub async fn owners(&self, rounds: Range<usize>) -> Vec<&'static str> {
+    pub(crate) async fn owners(&self, rounds: Range<usize>) -> Vec<&'static str> {
         let mut owners = Vec::new();
         for key in 0..KEYS {
             self.expect_key(key, rounds.end).await;
@@ -85,13 +91,13 @@ impl Workers {
     }
 
     /// The messages so far, with duplicates.
-    pub fn received(&self) -> usize {
+    pub(crate) fn received(&self) -> usize {
         self.0.lock().unwrap().values().map(Vec::len).sum()
     }
 }
 
 /// A member with a window of five messages, which reads nothing yet.
-pub async fn member(address: SocketAddr, name: &str, filter: &str, qos: QoS) -> Client {
+pub(crate) async fn member(address: SocketAddr, name: &str, filter: &str, qos: QoS) -> Client {
     let mut client = Client::connect(
         address,
         &Options::v5(&client_id(name, qos)).receive_maximum(5),
@@ -101,17 +107,17 @@ pub async fn member(address: SocketAddr, name: &str, filter: &str, qos: QoS) -> 
     client
 }
 
-pub fn client_id(name: &str, qos: QoS) -> String {
+pub(crate) fn client_id(name: &str, qos: QoS) -> String {
     format!("{name}-{}", qos as u8)
 }
 
 /// The topic of a key. Each QoS has its own topics.
-pub fn topic(key: usize, qos: QoS) -> String {
+pub(crate) fn topic(key: usize, qos: QoS) -> String {
     format!("qos{}/{key}", qos as u8)
 }
 
 /// Publishes one message for each key in each round, with `padding` further bytes.
-pub async fn publish_rounds(
+pub(crate) async fn publish_rounds(
     publisher: &mut Client,
     rounds: Range<usize>,
     qos: QoS,

@@ -3,9 +3,9 @@
 
 mod certificate_rotation;
 mod edges;
-pub mod pki;
+pub(crate) mod pki;
 mod proxy_protocol;
-pub mod relay;
+pub(crate) mod relay;
 mod tickets;
 mod websocket;
 
@@ -37,7 +37,7 @@ const CONNECT_5: &[u8] = &[
     0x10, 0x0F, 0, 4, b'M', b'Q', b'T', b'T', 5, 2, 0, 0, 0, 0, 2, b'w', b's',
 ];
 /// The listener kinds, as a node prints them.
-pub const KINDS: [&str; 4] = [
+pub(crate) const KINDS: [&str; 4] = [
     "TCP Listener",
     "TCP Listener with TLS",
     "Websocket Listener",
@@ -53,7 +53,7 @@ fn start(pki: &Pki, client_authentication: &str) -> Node {
 
 /// `patience` is the timeout for each of the TLS handshake, PROXY header, WebSocket upgrade and
 /// CONNECT.
-pub fn config(pki: &Pki, client_authentication: &str, patience: Duration) -> Config {
+pub(crate) fn config(pki: &Pki, client_authentication: &str, patience: Duration) -> Config {
     let patience = patience.as_millis();
     let directory = pki.path().display();
     let tls = format!(
@@ -81,7 +81,7 @@ pub fn config(pki: &Pki, client_authentication: &str, patience: Duration) -> Con
 }
 
 /// The last listener of a kind.
-pub fn address(node: &Node, kind: &str) -> SocketAddr {
+pub(crate) fn address(node: &Node, kind: &str) -> SocketAddr {
     let stdout = node.stdout();
     let line = |line: &str| {
         line.trim()
@@ -95,7 +95,7 @@ pub fn address(node: &Node, kind: &str) -> SocketAddr {
         .unwrap_or_else(|| panic!("no {kind} in {stdout}"))
 }
 
-pub fn way(kind: &str, pki: &Pki, identity: Option<(&str, &[&str])>) -> Way {
+pub(crate) fn way(kind: &str, pki: &Pki, identity: Option<(&str, &[&str])>) -> Way {
     Way {
         tls: kind.ends_with("TLS").then(|| pki.client(identity)),
         fragment: kind.starts_with("Websocket").then_some(1000),

@@ -14,7 +14,7 @@ use tokio_rustls::rustls::crypto::aws_lc_rs::default_provider;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 
-pub struct Pki {
+pub(crate) struct Pki {
     directory: TempDir,
     issuer: Issuer<'static, KeyPair>,
     root: CertificateDer<'static>,
@@ -22,7 +22,7 @@ pub struct Pki {
 
 impl Pki {
     /// Creates the authority, with `server.pem` and `ca.pem`.
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let directory = TempDir::new().expect("a directory");
         let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
         let mut params = params("test ca", &[]);
@@ -39,12 +39,12 @@ impl Pki {
         pki
     }
 
-    pub fn path(&self) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         self.directory.path()
     }
 
     /// Issues a new server key and certificate, and returns the certificate.
-    pub fn renew_server(&self) -> CertificateDer<'static> {
+    pub(crate) fn renew_server(&self) -> CertificateDer<'static> {
         let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
         let certificate = params("server", &["localhost"])
             .signed_by(&key, &self.issuer)
@@ -56,7 +56,7 @@ impl Pki {
     }
 
     /// Writes a client certificate and key for an external program.
-    pub fn client_files(&self, common_name: &str) -> (PathBuf, PathBuf) {
+    pub(crate) fn client_files(&self, common_name: &str) -> (PathBuf, PathBuf) {
         let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
         let certificate = params(common_name, &[])
             .signed_by(&key, &self.issuer)
@@ -71,12 +71,12 @@ impl Pki {
     }
 
     /// A node certificate for both client and server use, and its key, as PEM.
-    pub fn node(&self, names: &[String]) -> (String, String) {
+    pub(crate) fn node(&self, names: &[String]) -> (String, String) {
         self.node_until(names, 4000)
     }
 
     /// Like `node`, expiring at the start of `year`.
-    pub fn node_until(&self, names: &[String], year: i32) -> (String, String) {
+    pub(crate) fn node_until(&self, names: &[String], year: i32) -> (String, String) {
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
         let mut params = params("node", &names);
         params.not_after = date_time_ymd(year, 1, 1);
@@ -90,12 +90,12 @@ impl Pki {
     }
 
     /// A client that trusts this authority and has a certificate from another.
-    pub fn client_of(&self, other: &Self, common_name: &str) -> TlsConnector {
+    pub(crate) fn client_of(&self, other: &Self, common_name: &str) -> TlsConnector {
         self.connector(Some((common_name, &[])), &other.issuer)
     }
 
     /// A client, optionally with a certificate for a common name and alternative names.
-    pub fn client(&self, identity: Option<(&str, &[&str])>) -> TlsConnector {
+    pub(crate) fn client(&self, identity: Option<(&str, &[&str])>) -> TlsConnector {
         self.connector(identity, &self.issuer)
     }
 

@@ -12,7 +12,7 @@ use tokio_tungstenite::tungstenite::client::IntoClientRequest;
 
 /// How the relay reaches the broker.
 #[derive(Clone, Default)]
-pub struct Way {
+pub(crate) struct Way {
     /// Sent first, byte by byte if `slow` is set.
     pub header: Vec<u8>,
     pub slow: bool,
@@ -21,12 +21,12 @@ pub struct Way {
     pub fragment: Option<usize>,
 }
 
-pub trait Wire: AsyncRead + AsyncWrite + Unpin + Send {}
+pub(crate) trait Wire: AsyncRead + AsyncWrite + Unpin + Send {}
 impl<T: AsyncRead + AsyncWrite + Unpin + Send> Wire for T {}
 
 impl Way {
     /// Connects and completes the handshakes, up to where MQTT or WebSocket frames begin.
-    pub async fn connect(&self, broker: SocketAddr) -> std::io::Result<Box<dyn Wire>> {
+    pub(crate) async fn connect(&self, broker: SocketAddr) -> std::io::Result<Box<dyn Wire>> {
         let mut stream = TcpStream::connect(broker).await?;
         stream.set_nodelay(true)?;
         for chunk in self.header.chunks(if self.slow { 1 } else { usize::MAX }) {
@@ -37,7 +37,7 @@ impl Way {
     }
 
     /// Completes the handshakes that follow the PROXY header.
-    pub async fn go_on(&self, stream: TcpStream) -> std::io::Result<Box<dyn Wire>> {
+    pub(crate) async fn go_on(&self, stream: TcpStream) -> std::io::Result<Box<dyn Wire>> {
         let stream: Box<dyn Wire> = match &self.tls {
             None => Box::new(stream),
             Some(tls) => Box::new(
@@ -61,7 +61,7 @@ impl Way {
     }
 
     /// Starts a relay and returns its address. It stops with the test's runtime.
-    pub async fn relay(self, broker: SocketAddr) -> SocketAddr {
+    pub(crate) async fn relay(self, broker: SocketAddr) -> SocketAddr {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("an address");
         tokio::spawn(async move {
@@ -106,7 +106,7 @@ impl Way {
 }
 
 /// A masked frame of a client.
-pub fn client_frame(first: u8, payload: &[u8]) -> Vec<u8> {
+pub(crate) fn client_frame(first: u8, payload: &[u8]) -> Vec<u8> {
     let mask = [0xA5, 0x5A, 0x0F, 0xF0];
     let mut frame = vec![first];
     match payload.len() {
@@ -175,7 +175,9 @@ async fn unframe(
 }
 
 /// Reads one frame from the broker, and returns its opcode and payload.
-pub async fn read_frame(wire: &mut (impl AsyncRead + Unpin)) -> std::io::Result<(u8, Vec<u8>)> {
+pub(crate) async fn read_frame(
+    wire: &mut (impl AsyncRead + Unpin),
+) -> std::io::Result<(u8, Vec<u8>)> {
     let first = wire.read_u8().await?;
     assert_eq!(first & 0xF0, 0x80, "whole, nothing reserved");
     let len = match wire.read_u8().await? {

@@ -19,17 +19,17 @@ pub(crate) use crate::harness::skipped::leave_out;
 use crate::harness::trio::Trio;
 use crate::harness::{SOON, ports, program, script, wait};
 
-pub const MIB: usize = 1024 * 1024;
-pub const TOOL: Duration = Duration::from_secs(60);
+pub(crate) const MIB: usize = 1024 * 1024;
+pub(crate) const TOOL: Duration = Duration::from_secs(60);
 /// Timeout for the disk to fill up and the node to exit.
 const FILLS: Duration = Duration::from_secs(120);
 
 /// A mounted file system; unmounted when dropped.
-pub struct Mount(PathBuf);
+pub(crate) struct Mount(PathBuf);
 
 impl Mount {
     /// Prints the reason and returns `None` if mounting is not permitted.
-    pub fn new(arguments: &[&str], at: &Path) -> Option<Self> {
+    pub(crate) fn new(arguments: &[&str], at: &Path) -> Option<Self> {
         fs::create_dir_all(at).unwrap();
         if !rustix::process::geteuid().is_root() {
             leave_out("mounting a file system needs root");
@@ -64,7 +64,7 @@ fn holder() -> Options {
 }
 
 /// An incompressible payload that contains its number.
-pub fn payload(number: usize) -> Vec<u8> {
+pub(crate) fn payload(number: usize) -> Vec<u8> {
     let mut state = number as u64 + 1;
     let mut bytes = format!("{number:08} ").into_bytes();
     while bytes.len() < 200_000 {

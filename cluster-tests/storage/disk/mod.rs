@@ -2,7 +2,7 @@
 
 mod catch_up;
 mod cluster_damage;
-pub mod cluster_failures;
+pub(crate) mod cluster_failures;
 mod every_file;
 mod faults;
 mod flush_time;
@@ -31,25 +31,25 @@ use crate::harness::client::{Client, Options};
 const MIB: usize = 1024 * 1024;
 
 /// A persistent session that subscribes to the topic of its own name.
-pub fn consumer(name: &str) -> Options {
+pub(crate) fn consumer(name: &str) -> Options {
     Options::v5(name).persistent()
 }
 
-pub async fn create_session(address: SocketAddr, name: &str) {
+pub(crate) async fn create_session(address: SocketAddr, name: &str) {
     let mut client = Client::connect(address, &consumer(name)).await;
     client.subscribe(name, QoS::AtLeastOnce).await;
     client.disconnect().await;
 }
 
 /// A payload that starts with its number.
-pub fn payload(number: usize, len: usize) -> Vec<u8> {
+pub(crate) fn payload(number: usize, len: usize) -> Vec<u8> {
     let mut payload = format!("{number:08}").into_bytes().repeat(len.div_ceil(8));
     payload.truncate(len);
     payload
 }
 
 /// Asserts that the session receives exactly the payloads with these numbers, in order.
-pub async fn drain(
+pub(crate) async fn drain(
     address: SocketAddr,
     name: &str,
     numbers: impl IntoIterator<Item = usize>,
@@ -72,7 +72,7 @@ pub async fn drain(
 }
 
 /// `path` and everything below it.
-pub fn tree(path: &Path) -> Vec<PathBuf> {
+pub(crate) fn tree(path: &Path) -> Vec<PathBuf> {
     let below = fs::read_dir(path)
         .into_iter()
         .flatten()

@@ -10,14 +10,14 @@ use crate::harness::{SOON, script};
 use crate::storage::disk::cluster_failures::leave_out;
 
 /// A tmpfs that holds a node's data directory; unmounted when dropped.
-pub struct Volume(PathBuf);
+pub(crate) struct Volume(PathBuf);
 
 impl Volume {
-    pub fn mount(node: &Node, mib: usize) -> Option<Self> {
+    pub(crate) fn mount(node: &Node, mib: usize) -> Option<Self> {
         Self::mount_at(node.data(), mib)
     }
 
-    pub fn mount_at(at: PathBuf, mib: usize) -> Option<Self> {
+    pub(crate) fn mount_at(at: PathBuf, mib: usize) -> Option<Self> {
         fs::create_dir_all(&at).unwrap();
         let options = format!("size={mib}m");
         let finished = script::run(
@@ -34,7 +34,7 @@ impl Volume {
     }
 
     /// Takes all free space except `bytes`, as another program would.
-    pub fn fill_except(&self, bytes: usize) {
+    pub(crate) fn fill_except(&self, bytes: usize) {
         let mut file = fs::File::options()
             .create(true)
             .append(true)
@@ -47,7 +47,7 @@ impl Volume {
         assert_eq!(written.is_err(), bytes == 0);
     }
 
-    pub fn remove_filler(&self) {
+    pub(crate) fn remove_filler(&self) {
         fs::remove_file(self.0.join("filler")).unwrap();
     }
 }

@@ -14,7 +14,7 @@ use crate::harness::permit::{Weight, acquire};
 use crate::harness::trio::Trio;
 use crate::harness::{SOON, wait};
 
-pub const GROUP: &str = "$share/workers/jobs";
+pub(crate) const GROUP: &str = "$share/workers/jobs";
 
 fn shape(config: &mut Config) {
     config.mqtt = NO_MEMBER_WAIT.to_owned();
@@ -22,7 +22,7 @@ fn shape(config: &mut Config) {
 }
 
 /// Publishes numbers, each of which must have a subscriber.
-pub async fn fill(publisher: &mut Client, topic: &str, numbers: Range<usize>) {
+pub(crate) async fn fill(publisher: &mut Client, topic: &str, numbers: Range<usize>) {
     for number in numbers {
         assert_eq!(
             publisher
@@ -34,7 +34,7 @@ pub async fn fill(publisher: &mut Client, topic: &str, numbers: Range<usize>) {
     }
 }
 
-pub fn counted(nodes: &[Node], reason: &str) -> u64 {
+pub(crate) fn counted(nodes: &[Node], reason: &str) -> u64 {
     let name = format!("troupemq_messages_removed_total{{reason=\"{reason}\"}}");
     nodes.iter().map(|node| node.metric(&name)).sum::<f64>() as u64
 }

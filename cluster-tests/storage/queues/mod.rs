@@ -1,7 +1,7 @@
 //! Stored payloads, byte limits and expiry of replicated queues.
 
 mod cluster_reclaim;
-pub mod cluster_removals;
+pub(crate) mod cluster_removals;
 mod footprint;
 mod grace_period;
 mod limits;
@@ -26,7 +26,7 @@ async fn leave_subscribed(address: SocketAddr, client_id: &str, filter: &str) {
 }
 
 /// The sum of a gauge over the node's shards.
-pub fn of_all_shards(node: &Node, name: &str) -> usize {
+pub(crate) fn of_all_shards(node: &Node, name: &str) -> usize {
     let prefix = format!("troupemq_shard_{name}{{");
     let values: Vec<f64> = node
         .metrics()

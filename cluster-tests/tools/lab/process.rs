@@ -15,21 +15,21 @@ use crate::harness::script::Finished;
 use crate::harness::{SOON, wait};
 
 /// It is killed when it is dropped.
-pub struct Proxy {
+pub(crate) struct Proxy {
     child: Child,
     folder: TempDir,
 }
 
 impl Proxy {
     /// A proxy with a recording and a control port.
-    pub fn recording(arguments: &str) -> Self {
+    pub(crate) fn recording(arguments: &str) -> Self {
         Self::start(&format!(
             "proxy --record lab.jsonl --control 127.0.0.1:0 {arguments}"
         ))
     }
 
     /// Runs `troupemq lab` with `arguments` in a new folder, and waits until it listens.
-    pub fn start(arguments: &str) -> Self {
+    pub(crate) fn start(arguments: &str) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let [stdout, stderr] =
             ["stdout", "stderr"].map(|name| File::create(folder.path().join(name)).unwrap());
@@ -54,47 +54,47 @@ impl Proxy {
         proxy
     }
 
-    pub fn folder(&self) -> &Path {
+    pub(crate) fn folder(&self) -> &Path {
         self.folder.path()
     }
 
-    pub fn address(&self) -> SocketAddr {
+    pub(crate) fn address(&self) -> SocketAddr {
         self.announced("listening on ")
     }
 
-    pub fn control(&self) -> SocketAddr {
+    pub(crate) fn control(&self) -> SocketAddr {
         self.announced("control on ")
     }
 
     /// Runs `lab toxic`.
-    pub fn toxic(&self, arguments: &str) -> Finished {
+    pub(crate) fn toxic(&self, arguments: &str) -> Finished {
         lab(
             self.folder(),
             &format!("toxic --control {} {arguments}", self.control()),
         )
     }
 
-    pub fn type_line(&mut self, line: &str) {
+    pub(crate) fn type_line(&mut self, line: &str) {
         writeln!(self.child.stdin.as_mut().unwrap(), "{line}").unwrap();
     }
 
     /// Waits until `stdout` or `stderr` contains `text`, and returns all of it.
     #[track_caller]
-    pub fn printed(&self, name: &str, text: &str) -> String {
+    pub(crate) fn printed(&self, name: &str, text: &str) -> String {
         wait::until(text, SOON, || {
             Some(self.output(name)).filter(|output| output.contains(text))
         })
     }
 
     /// Waits for the end of the first connection, stops the proxy, and analyses that connection.
-    pub fn finish(&mut self) -> Value {
+    pub(crate) fn finish(&mut self) -> Value {
         self.printed("stdout", "connection ended");
         kill_process(Pid::from_child(&self.child), Signal::INT).unwrap();
         assert!(wait::until("the proxy ends", SOON, || self.child.try_wait().unwrap()).success());
         analyze(self.folder(), "lab.jsonl").remove(0)
     }
 
-    pub fn output(&self, name: &str) -> String {
+    pub(crate) fn output(&self, name: &str) -> String {
         String::from_utf8_lossy(&fs::read(self.folder().join(name)).unwrap()).into_owned()
     }
 

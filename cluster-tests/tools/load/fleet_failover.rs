@@ -152,7 +152,7 @@ fn survives_each_fault(weight: Weight, fleet: Fleet) {
 
 /// Runs a small fleet on a running cluster that has no other connections. The faults begin after
 /// `first`.
-pub fn survives_a_kill_and_a_rolling_restart(trio: &mut Trio, first: impl FnOnce(&Trio)) {
+pub(crate) fn survives_a_kill_and_a_rolling_restart(trio: &mut Trio, first: impl FnOnce(&Trio)) {
     let fleet = Fleet { rate: 75, ..SMALL };
     fleet.assert_complete(&fleet.run(trio, |trio| {
         first(trio);
@@ -195,7 +195,7 @@ fn run_in_pods(weight: Weight, mut fleet: Fleet, faults: &[Fault]) -> Value {
 }
 
 /// The nodes of `config/cluster` on free ports, not started.
-pub fn shipped_cluster(weight: Weight) -> Trio {
+pub(crate) fn shipped_cluster(weight: Weight) -> Trio {
     let mut trio = Trio::new(weight, |_| {});
     let free: HashMap<u16, u16> = PORTS
         .as_flattened()

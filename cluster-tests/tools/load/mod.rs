@@ -3,7 +3,7 @@
 
 mod faults;
 mod fleet;
-pub mod fleet_failover;
+pub(crate) mod fleet_failover;
 mod storms;
 mod transports;
 

@@ -173,7 +173,7 @@ impl From<Counts> for BackupCounts {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct BackupResponse {
+pub(crate) struct BackupResponse {
     pub backup: Backup,
 }
 

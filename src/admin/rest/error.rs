@@ -22,7 +22,7 @@ pub struct ApiError {
 const DETAIL_BYTES_MAX: usize = 2048;
 
 impl ApiError {
-    pub fn new(status: StatusCode, title: &str, detail: impl Display) -> Self {
+    pub(crate) fn new(status: StatusCode, title: &str, detail: impl Display) -> Self {
         let mut detail = detail.to_string();
         detail.truncate(detail.floor_char_boundary(DETAIL_BYTES_MAX));
         Self {
@@ -41,7 +41,8 @@ impl ApiError {
         Self::new(StatusCode::NOT_FOUND, "Resource not found", detail)
     }
 
-    pub fn is_not_found(&self) -> bool {
+    #[cfg(test)]
+    pub(crate) fn is_not_found(&self) -> bool {
         self.status == StatusCode::NOT_FOUND.as_u16()
     }
 
@@ -53,7 +54,7 @@ impl ApiError {
         )
     }
 
-    pub fn missing_body() -> Self {
+    pub(crate) fn missing_body() -> Self {
         Self::new(
             StatusCode::BAD_REQUEST,
             "Required parameter missing",
@@ -69,7 +70,7 @@ impl ApiError {
         )
     }
 
-    pub fn invalid_path(name: &str, why: impl Display) -> Self {
+    pub(crate) fn invalid_path(name: &str, why: impl Display) -> Self {
         Self::new(
             StatusCode::BAD_REQUEST,
             "Parameter invalid",
@@ -86,7 +87,7 @@ impl ApiError {
         Self::new(StatusCode::UNAUTHORIZED, "Unauthorized", why)
     }
 
-    pub fn forbidden(why: impl Display) -> Self {
+    pub(crate) fn forbidden(why: impl Display) -> Self {
         Self::new(StatusCode::FORBIDDEN, "Forbidden", why)
     }
 
@@ -95,16 +96,16 @@ impl ApiError {
         Self::new(StatusCode::CONFLICT, "Request refused", why)
     }
 
-    pub fn cursor_gone() -> Self {
+    pub(crate) fn cursor_gone() -> Self {
         let detail = "The passed cursor is not valid anymore, you can request this resource without a cursor to start from the beginning";
         Self::new(StatusCode::GONE, "Cursor not valid anymore", detail)
     }
 
-    pub fn too_large(why: impl Display) -> Self {
+    pub(crate) fn too_large(why: impl Display) -> Self {
         Self::new(StatusCode::PAYLOAD_TOO_LARGE, "Request too large", why)
     }
 
-    pub fn throttled(retry_after_s: u64) -> Self {
+    pub(crate) fn throttled(retry_after_s: u64) -> Self {
         let detail = format!("Too many failed logins, please try again in {retry_after_s} s");
         Self {
             retry_after_s: Some(retry_after_s),
@@ -122,7 +123,8 @@ impl ApiError {
     }
 
     /// Some nodes still run an older version.
-    pub fn not_active() -> Self {
+    #[cfg(test)]
+    pub(crate) fn not_active() -> Self {
         let detail = "Not all cluster nodes support this endpoint yet, please try again later";
         Self::new(
             StatusCode::SERVICE_UNAVAILABLE,
@@ -131,7 +133,7 @@ impl ApiError {
         )
     }
 
-    pub fn internal(why: impl Display) -> Self {
+    pub(crate) fn internal(why: impl Display) -> Self {
         Self::new(StatusCode::INTERNAL_SERVER_ERROR, "Internal error", why)
     }
 }

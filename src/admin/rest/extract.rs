@@ -16,7 +16,7 @@ use serde::de::DeserializeOwned;
 use super::ApiError;
 
 /// The size limit of a JSON body.
-pub const BODY_BYTES_MAX: usize = 2 * 1024 * 1024;
+pub(crate) const BODY_BYTES_MAX: usize = 2 * 1024 * 1024;
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The query of a request.
@@ -64,7 +64,7 @@ fn parse_query<T: DeserializeOwned>(query: &str) -> Result<T, ApiError> {
 
 /// A JSON body of at most `MAX` bytes.
 #[derive(Debug)]
-pub struct Body<T, const MAX: usize = BODY_BYTES_MAX>(pub T);
+pub(crate) struct Body<T, const MAX: usize = BODY_BYTES_MAX>(pub T);
 
 impl<T: DeserializeOwned, const MAX: usize> FromRequest for Body<T, MAX> {
     type Error = ApiError;

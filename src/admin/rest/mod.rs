@@ -23,7 +23,8 @@ pub use access::{
 };
 pub use api::Api;
 pub use error::ApiError;
-pub use extract::{BODY_BYTES_MAX, Body, Params};
+pub(crate) use extract::Body;
+pub use extract::Params;
 pub use routes::channels::{ChannelAdmin, Pending, routes as channel_routes};
 pub use routes::paging::{After, LIMIT_MAX, Limit, page};
 

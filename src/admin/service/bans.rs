@@ -28,14 +28,14 @@ const REASON_CHARS_MAX: usize = 200;
 
 /// A client id, or a normalized address or network.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum BanTarget {
+pub(crate) enum BanTarget {
     ClientId(String),
     Address(String),
 }
 
 impl BanTarget {
     /// Exactly one argument must be given.
-    pub fn new(client_id: Option<String>, address: Option<&str>) -> Result<Self, String> {
+    pub(crate) fn new(client_id: Option<String>, address: Option<&str>) -> Result<Self, String> {
         match (client_id, address) {
             (Some(id), None) if id.is_empty() => Err("'clientId' is empty".to_owned()),
             (Some(id), None) => Ok(Self::ClientId(id)),
@@ -78,7 +78,7 @@ fn until_ms(ban: &Ban) -> u64 {
 
 impl Admin {
     /// A page of all bans, addresses first.
-    pub async fn bans(
+    pub(crate) async fn bans(
         &self,
         cursor: Option<&Cursor>,
         limit: usize,
@@ -111,7 +111,11 @@ impl Admin {
     }
 
     /// Bans a client id or addresses on all nodes, and disconnects the clients that it covers.
-    pub async fn ban(&self, request: BanRequest, operator: &str) -> Result<BanResponse, ApiError> {
+    pub(crate) async fn ban(
+        &self,
+        request: BanRequest,
+        operator: &str,
+    ) -> Result<BanResponse, ApiError> {
         let invalid = |why: &str| ApiError::invalid(format_args!("The ban is invalid: {why}"));
         if request
             .client_id
@@ -210,7 +214,7 @@ impl Admin {
     }
 
     /// Removes a ban of either kind on all nodes.
-    pub async fn unban(&self, target: BanTarget) -> Result<(), ApiError> {
+    pub(crate) async fn unban(&self, target: BanTarget) -> Result<(), ApiError> {
         // A detected ban can be removed without a majority.
         let _ = self.catch_up([SHARD]).await;
         let was_set = self.has_ban(&target);

@@ -37,7 +37,7 @@ const HOLDING_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Conditions that a client must all meet.
 #[derive(Debug, Clone, Default)]
-pub struct ClientSearch {
+pub(crate) struct ClientSearch {
     /// A part of the client id.
     pub client_id: Option<String>,
     /// A part of the user name.
@@ -175,7 +175,7 @@ pub(super) fn disconnected_at(state: &State, session: &StoredSession) -> Option<
 }
 
 /// Parses an address or a network.
-pub fn parse_network(text: &str) -> Result<Network, &'static str> {
+pub(crate) fn parse_network(text: &str) -> Result<Network, &'static str> {
     text.parse()
         .map_err(|()| "expected an IP address such as 192.0.2.7, or a network such as 192.0.2.0/24")
 }
@@ -212,7 +212,7 @@ impl Admin {
     }
 
     /// A page of the clients in the order of their ids.
-    pub async fn clients(
+    pub(crate) async fn clients(
         &self,
         search: &ClientSearch,
         cursor: Option<&Cursor>,
@@ -333,12 +333,12 @@ impl Admin {
         self.read_session(id, Summary::of).await
     }
 
-    pub async fn is_connected(&self, id: &str) -> Result<bool, ApiError> {
+    pub(crate) async fn is_connected(&self, id: &str) -> Result<bool, ApiError> {
         self.read_session(id, |session| session.connection.is_some())
             .await
     }
 
-    pub async fn client(&self, id: &str) -> Result<ClientDetails, ApiError> {
+    pub(crate) async fn client(&self, id: &str) -> Result<ClientDetails, ApiError> {
         let session = self.session(id).await?;
         let prefix = session.facts.mount_point();
         let mut client = ClientDetails {
@@ -446,7 +446,7 @@ impl Admin {
         })
     }
 
-    pub async fn subscriptions(
+    pub(crate) async fn subscriptions(
         &self,
         id: &str,
         cursor: Option<&Cursor>,
@@ -481,7 +481,7 @@ impl Admin {
     }
 
     /// Ends the client's connection, if it has one, and forgets its cached login. The session stays.
-    pub async fn disconnect(&self, id: &str, send_will: bool) -> Result<(), ApiError> {
+    pub(crate) async fn disconnect(&self, id: &str, send_will: bool) -> Result<(), ApiError> {
         let session = self.session(id).await?;
         // This comes first, because the client may reconnect at once.
         let forgotten = self.forget_login(&session.facts).await;
@@ -507,7 +507,7 @@ impl Admin {
     }
 
     /// Ends the client's connection and its session.
-    pub async fn delete_client(&self, id: &str, will: bool) -> Result<(), ApiError> {
+    pub(crate) async fn delete_client(&self, id: &str, will: bool) -> Result<(), ApiError> {
         let session = self.session(id).await?;
         let command = Command::RemoveSession {
             client: session.client,

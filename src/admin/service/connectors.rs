@@ -10,7 +10,7 @@ use crate::rest::ApiError;
 use crate::rest::model::{Connector, MessageView, Timestamp};
 
 impl Admin {
-    pub async fn connectors(&self) -> Vec<Connector> {
+    pub(crate) async fn connectors(&self) -> Vec<Connector> {
         let dead_letters = self.dead_letter_counts();
         let view = |status: ConnectorStatus| {
             let description = self.describe_connector(&status.name).unwrap_or_default();
@@ -115,7 +115,7 @@ impl Admin {
     }
 
     /// Returns the number of messages.
-    pub async fn purge_connector(&self, name: &str) -> Result<usize, ApiError> {
+    pub(crate) async fn purge_connector(&self, name: &str) -> Result<usize, ApiError> {
         self.check_current()?;
         let removed = self
             .client

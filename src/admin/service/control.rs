@@ -62,7 +62,7 @@ pub trait NodeControl: Send + Sync + 'static {
 
 impl Admin {
     /// The cluster as the named node sees it.
-    pub async fn status_of(&self, node: Option<&str>) -> Result<StatusReport, ApiError> {
+    pub(crate) async fn status_of(&self, node: Option<&str>) -> Result<StatusReport, ApiError> {
         let id = self.find_node(node)?;
         // This node also answers while it stops, when it takes no more calls.
         let report = if id == self.cluster.node() {
@@ -73,7 +73,7 @@ impl Admin {
         Ok(report.completed(&self.node))
     }
 
-    pub fn nodes(&self) -> Vec<NodeItem> {
+    pub(crate) fn nodes(&self) -> Vec<NodeItem> {
         let StatusReport {
             members, groups, ..
         } = self.status();
@@ -106,7 +106,7 @@ impl Admin {
     }
 
     /// Runs a command on the named node, or on this one.
-    pub async fn command(
+    pub(crate) async fn command(
         &self,
         node: Option<&str>,
         command: ClusterCommand,
@@ -180,14 +180,14 @@ impl Admin {
         })
     }
 
-    pub async fn log_levels(&self) -> Page<LogLevel> {
+    pub(crate) async fn log_levels(&self) -> Page<LogLevel> {
         self.ask_all(&Request::LogLevel(None))
             .await
             .into_page(|level| [level])
     }
 
     /// Changes the log filter of the named node, or of all nodes, until they restart.
-    pub async fn set_log_level(
+    pub(crate) async fn set_log_level(
         &self,
         node: Option<&str>,
         level: &str,

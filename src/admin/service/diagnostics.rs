@@ -18,7 +18,7 @@ const LOG_BYTES_MAX: u64 = 256 * 1024;
 
 impl Admin {
     /// Collects the files of all nodes, and stores the archive on this one.
-    pub async fn create_archive(&self) -> Result<DiagnosticArchive, ApiError> {
+    pub(crate) async fn create_archive(&self) -> Result<DiagnosticArchive, ApiError> {
         let _alone = self.zipping.lock().await;
         let all = self
             .ask_all::<Vec<(String, String)>>(&Request::Diagnostics)
@@ -58,7 +58,7 @@ impl Admin {
     }
 
     /// The archives of all nodes, newest first.
-    pub async fn archives(&self) -> Page<DiagnosticArchive> {
+    pub(crate) async fn archives(&self) -> Page<DiagnosticArchive> {
         let mut page = self
             .ask_all::<Vec<DiagnosticArchive>>(&Request::Archives)
             .await
@@ -67,7 +67,7 @@ impl Admin {
         page
     }
 
-    pub async fn archive_file(&self, id: &str) -> Result<Vec<u8>, ApiError> {
+    pub(crate) async fn archive_file(&self, id: &str) -> Result<Vec<u8>, ApiError> {
         let answers = self
             .ask_all::<Vec<DiagnosticArchive>>(&Request::Archives)
             .await

@@ -53,8 +53,8 @@ use troupemq_server::internal_client::InternalClient;
 use troupemq_telemetry::event_log::{EventLogFiles, Files};
 
 pub(crate) use abandoned::AbandonedSearch;
-pub use bans::BanTarget;
-pub use clients::{ClientSearch, parse_network};
+pub(crate) use bans::BanTarget;
+pub(crate) use clients::{ClientSearch, parse_network};
 pub use control::{ClusterCommand, NodeControl};
 pub use cursor::Cursor;
 pub(crate) use diagnosis::list::{FindingSearch, RecentFindings};
@@ -170,16 +170,12 @@ impl Admin {
         &self.node
     }
 
-    pub fn settings(&self) -> &AdminSettings {
-        &self.settings
-    }
-
-    pub fn node_name(&self) -> &str {
+    pub(crate) fn node_name(&self) -> &str {
         &self.name
     }
 
     /// This node's view of the cluster.
-    pub fn status(&self) -> StatusReport {
+    pub(crate) fn status(&self) -> StatusReport {
         self.control.status()
     }
 
@@ -224,7 +220,7 @@ impl Admin {
     }
 
     /// Refuses to answer from replicas that may be far behind the cluster.
-    pub fn check_current(&self) -> Result<(), ApiError> {
+    pub(crate) fn check_current(&self) -> Result<(), ApiError> {
         if !self.cluster.has_been_ready() {
             return Err(ApiError::unavailable(format_args!(
                 "Node {} is still starting",

@@ -23,7 +23,10 @@ const ROOM_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Admin {
     /// Resolves when the message is stored as durably as its QoS requires.
-    pub async fn publish(&self, request: PublishRequest) -> Result<PublishResponse, ApiError> {
+    pub(crate) async fn publish(
+        &self,
+        request: PublishRequest,
+    ) -> Result<PublishResponse, ApiError> {
         let message = message(
             request,
             &self.node.settings.session,

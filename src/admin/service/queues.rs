@@ -69,7 +69,7 @@ impl Admin {
     }
 
     /// The oldest messages of a queue. The last page ends with the oldest ones in memory.
-    pub async fn peek(
+    pub(crate) async fn peek(
         &self,
         owner: &QueueOwner,
         cursor: Option<&Cursor>,
@@ -168,7 +168,7 @@ impl Admin {
     }
 
     /// Removes the messages that are queued now, except those in flight. Returns their number.
-    pub async fn purge(&self, owner: &QueueOwner) -> Result<usize, ApiError> {
+    pub(crate) async fn purge(&self, owner: &QueueOwner) -> Result<usize, ApiError> {
         let (shard, connection) = self.locate(owner).await?;
         let stored = self.read(shard, |state| {
             Some((
@@ -217,13 +217,16 @@ impl Admin {
     }
 
     /// The queues that are nearest to a limit, fullest first.
-    pub async fn fullest_queues(&self, limit: usize) -> Result<Page<QueueItem>, ApiError> {
+    pub(crate) async fn fullest_queues(&self, limit: usize) -> Result<Page<QueueItem>, ApiError> {
         self.catch_up(self.shards()).await?;
         self.fullest_known_queues(limit).await
     }
 
     /// Like [`Self::fullest_queues`], from replicas that may be behind. It needs no majority.
-    pub async fn fullest_known_queues(&self, limit: usize) -> Result<Page<QueueItem>, ApiError> {
+    pub(crate) async fn fullest_known_queues(
+        &self,
+        limit: usize,
+    ) -> Result<Page<QueueItem>, ApiError> {
         let mut page = self
             .ask_all::<Vec<QueueItem>>(&Request::FullestQueues(limit))
             .await
@@ -266,7 +269,7 @@ impl Admin {
     }
 
     /// Adds the ends of the queues' grace periods.
-    pub fn with_grace_ends(&self, mut page: Page<QueueItem>) -> Page<QueueItem> {
+    pub(crate) fn with_grace_ends(&self, mut page: Page<QueueItem>) -> Page<QueueItem> {
         let end_of = |queue: &QueueItem| {
             let owner = match queue.kind {
                 QueueKind::Session => replica::QueueOwner::Session(queue.owner.as_str().into()),

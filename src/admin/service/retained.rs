@@ -43,7 +43,7 @@ fn past_descendants(topic: &str) -> ByteString {
 
 impl Admin {
     /// A page of the messages that match a valid filter, in the order of their topics.
-    pub async fn retained(
+    pub(crate) async fn retained(
         &self,
         filter: &str,
         cursor: Option<&Cursor>,
@@ -74,7 +74,7 @@ impl Admin {
     }
 
     /// The message of a valid topic.
-    pub fn retained_message(&self, topic: &str) -> Result<Arc<Message>, ApiError> {
+    pub(crate) fn retained_message(&self, topic: &str) -> Result<Arc<Message>, ApiError> {
         self.check_current()?;
         let found = self.read(self.node.shard_of(topic), |state| {
             state.retained_matching(topic, Timestamp::now().0).pop()
@@ -84,7 +84,7 @@ impl Admin {
 
     /// Deletes the messages that match a valid filter, without notifying subscribers. Returns their
     /// number.
-    pub async fn delete_retained(&self, filter: &str) -> Result<usize, ApiError> {
+    pub(crate) async fn delete_retained(&self, filter: &str) -> Result<usize, ApiError> {
         self.check_current()?;
         let mut scan = Scan::new(self, topic_order, None, matching(filter));
         let mut removed = 0;
@@ -104,7 +104,7 @@ impl Admin {
     }
 
     /// A page of the levels directly below a topic, or of the first levels.
-    pub async fn retained_levels(
+    pub(crate) async fn retained_levels(
         &self,
         parent: Option<&str>,
         cursor: Option<&Cursor>,

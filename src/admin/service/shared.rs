@@ -54,7 +54,7 @@ impl Admin {
         Ok(shard)
     }
 
-    pub async fn shared_subscriptions(
+    pub(crate) async fn shared_subscriptions(
         &self,
         cursor: Option<&Cursor>,
         limit: usize,
@@ -83,7 +83,10 @@ impl Admin {
         Ok(Listing { items, next: None })
     }
 
-    pub async fn shared_subscription(&self, id: &GroupId) -> Result<SharedSubscription, ApiError> {
+    pub(crate) async fn shared_subscription(
+        &self,
+        id: &GroupId,
+    ) -> Result<SharedSubscription, ApiError> {
         self.check_group(id).await?;
         self.describe_group(id, true)
     }

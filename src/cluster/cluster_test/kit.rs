@@ -17,11 +17,11 @@ use crate::replica::{Command, NodeId, ShardId, State};
 use crate::storage::{Mode, Storage, StorageError};
 use crate::{Cluster, ClusterSettings, Hooks, PeerMessage};
 
-pub const SHARDS: u16 = 2;
+pub(crate) const SHARDS: u16 = 2;
 
 /// The recorded hook calls of a node.
 #[derive(Default)]
-pub struct Recorder {
+pub(crate) struct Recorder {
     pub loaded: AtomicU32,
     pub lost: AtomicU32,
     pub leads: Mutex<BTreeMap<ShardId, bool>>,
@@ -54,25 +54,25 @@ impl Hooks for Recorder {
 }
 
 /// A running node.
-pub struct TestNode {
+pub(crate) struct TestNode {
     pub cluster: Cluster,
     pub hooks: Arc<Recorder>,
 }
 
 /// Returns an address that no other running test uses.
-pub fn free_address() -> SocketAddr {
+pub(crate) fn free_address() -> SocketAddr {
     SocketAddr::from(([127, 0, 0, 1], super::ports::reserve()))
 }
 
 /// The plan of a cluster: names, ports and data directories.
-pub struct Plan {
+pub(crate) struct Plan {
     directory: PathBuf,
     mode: Mode,
     pub addresses: Vec<SocketAddr>,
 }
 
 impl Plan {
-    pub fn new(nodes: usize, mode: Mode) -> Self {
+    pub(crate) fn new(nodes: usize, mode: Mode) -> Self {
         let addresses = (0..nodes).map(|_| free_address()).collect();
         Self {
             directory: super::directory::until_the_test_ends(),
@@ -81,15 +81,15 @@ impl Plan {
         }
     }
 
-    pub fn name(node: usize) -> String {
+    pub(crate) fn name(node: usize) -> String {
         format!("node-{node}")
     }
 
-    pub fn path(&self, node: usize) -> PathBuf {
+    pub(crate) fn path(&self, node: usize) -> PathBuf {
         self.directory.join(Self::name(node))
     }
 
-    pub fn settings(&self, node: usize) -> ClusterSettings {
+    pub(crate) fn settings(&self, node: usize) -> ClusterSettings {
         ClusterSettings {
             enabled: self.addresses.len() > 1,
             node_name: Self::name(node),
@@ -112,21 +112,21 @@ impl Plan {
         }
     }
 
-    pub async fn start(&self, node: usize) -> TestNode {
+    pub(crate) async fn start(&self, node: usize) -> TestNode {
         self.start_with(node, self.settings(node)).await
     }
 
-    pub async fn start_with(&self, node: usize, settings: ClusterSettings) -> TestNode {
+    pub(crate) async fn start_with(&self, node: usize, settings: ClusterSettings) -> TestNode {
         let storage = Arc::new(self.open(node).await.unwrap());
         let hooks = Arc::new(Recorder::default());
-        let cluster = Cluster::start(settings, storage, Arc::clone(&hooks) as _)
+        let cluster = Cluster::start(settings, None, storage, Arc::clone(&hooks) as _)
             .await
             .unwrap();
         TestNode { cluster, hooks }
     }
 
     /// Opens the directory once the previous node's last task has ended.
-    pub async fn open(&self, node: usize) -> Result<Storage, StorageError> {
+    pub(crate) async fn open(&self, node: usize) -> Result<Storage, StorageError> {
         let path = self.path(node);
         std::fs::create_dir_all(&path).unwrap();
         let until = Instant::now() + Duration::from_secs(60);
@@ -143,7 +143,7 @@ impl Plan {
 
     /// Removes the directory once the previous node's last task has ended, so that nothing writes
     /// to it again.
-    pub async fn wipe(&self, node: usize) {
+    pub(crate) async fn wipe(&self, node: usize) {
         match self.open(node).await {
             Ok(_) | Err(StorageError::Left { .. }) => {
                 std::fs::remove_dir_all(self.path(node)).unwrap()
@@ -152,7 +152,7 @@ impl Plan {
         }
     }
 
-    pub async fn start_all(&self) -> Vec<TestNode> {
+    pub(crate) async fn start_all(&self) -> Vec<TestNode> {
         let mut nodes = Vec::new();
         for node in 0..self.addresses.len() {
             nodes.push(self.start(node).await);
@@ -163,7 +163,7 @@ impl Plan {
 }
 
 impl TestNode {
-    pub async fn ready(&self) {
+    pub(crate) async fn ready(&self) {
         wait_for(
             "readiness",
             || self.cluster.status().ready,
@@ -173,7 +173,7 @@ impl TestNode {
     }
 
     /// Lets the connected nodes bootstrap without the missing ones, as an operator would.
-    pub async fn approve_bootstrap(&self) {
+    pub(crate) async fn approve_bootstrap(&self) {
         let approves = || self.cluster.state().approve_bootstrap();
         wait_for("majority", approves, || {
             format!("{:?}", self.cluster.status())
@@ -182,30 +182,30 @@ impl TestNode {
     }
 
     /// A retained message: visible in the state, on every node.
-    pub async fn retain(&self, topic: &str) {
+    pub(crate) async fn retain(&self, topic: &str) {
         let shard = ShardId::of(topic, SHARDS);
         let outcome = self.cluster.submit(shard, retain(topic)).await;
         assert_eq!(outcome, Ok(crate::replica::Outcome::Done), "{topic}");
     }
 
-    pub fn retained(&self) -> usize {
+    pub(crate) fn retained(&self) -> usize {
         (0..SHARDS)
             .filter_map(|shard| self.cluster.read(ShardId(shard), State::retained_count))
             .sum()
     }
 
-    pub fn digests(&self) -> Vec<u64> {
+    pub(crate) fn digests(&self) -> Vec<u64> {
         (0..SHARDS)
             .filter_map(|shard| self.cluster.read(ShardId(shard), State::digest))
             .collect()
     }
 }
 
-pub fn retain(topic: &str) -> Command {
+pub(crate) fn retain(topic: &str) -> Command {
     retain_bytes(topic, 10)
 }
 
-pub fn retain_bytes(topic: &str, payload_bytes: usize) -> Command {
+pub(crate) fn retain_bytes(topic: &str, payload_bytes: usize) -> Command {
     static STAMP: AtomicU64 = AtomicU64::new(1);
     Command::Retain {
         message: Arc::new(Message {
@@ -227,7 +227,7 @@ pub fn retain_bytes(topic: &str, payload_bytes: usize) -> Command {
 
 /// Waits for a condition. Panics with a description after a minute, which is enough on a busy
 /// machine.
-pub async fn wait_for(what: &str, condition: impl Fn() -> bool, state: impl Fn() -> String) {
+pub(crate) async fn wait_for(what: &str, condition: impl Fn() -> bool, state: impl Fn() -> String) {
     let until = Instant::now() + Duration::from_secs(60);
     while !condition() {
         assert!(Instant::now() < until, "no {what}: {}", state());
@@ -237,14 +237,14 @@ pub async fn wait_for(what: &str, condition: impl Fn() -> bool, state: impl Fn()
 
 /// Waits until all nodes are ready and each group has all its voters. A node that missed the
 /// bootstrap is ready as a learner, and the cluster cannot lose a node before it votes.
-pub async fn wait_formed(nodes: &[TestNode]) {
+pub(crate) async fn wait_formed(nodes: &[TestNode]) {
     for node in nodes {
         node.ready().await;
         wait_voters(node, nodes.len().min(VOTERS_MAX)).await;
     }
 }
 
-pub async fn wait_voters(node: &TestNode, count: usize) {
+pub(crate) async fn wait_voters(node: &TestNode, count: usize) {
     let all = || {
         node.cluster
             .status()
@@ -259,7 +259,7 @@ pub async fn wait_voters(node: &TestNode, count: usize) {
 }
 
 /// Waits until all nodes hold the same state; the node that submitted last comes last.
-pub async fn wait_same_state(nodes: &[&TestNode]) {
+pub(crate) async fn wait_same_state(nodes: &[&TestNode]) {
     let digests = || nodes.iter().map(|node| node.digests()).collect::<Vec<_>>();
     let same = || {
         let digests = digests();
@@ -269,7 +269,7 @@ pub async fn wait_same_state(nodes: &[&TestNode]) {
 }
 
 /// Enables logging. Set `RUST_LOG` to see it.
-pub fn log() {
+pub(crate) fn log() {
     let filter = tracing_subscriber::EnvFilter::from_default_env();
     let _ = tracing_subscriber::fmt()
         .with_env_filter(filter)
@@ -277,7 +277,7 @@ pub fn log() {
         .try_init();
 }
 
-pub fn connect_command(connection: crate::replica::ConnectionRef) -> Command {
+pub(crate) fn connect_command(connection: crate::replica::ConnectionRef) -> Command {
     Command::Connect(Arc::new(crate::replica::ConnectCommand {
         connection,
         clean_start: false,

@@ -1,7 +1,7 @@
 //! Whole clusters in one process: real Raft, real TCP over loopback, real storage.
 
 mod directory;
-pub mod kit;
+pub(crate) mod kit;
 mod large;
 mod member_wait;
 mod membership;

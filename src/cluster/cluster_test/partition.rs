@@ -13,7 +13,7 @@ use super::visibility::{has, retain_everywhere};
 use super::wire::Wire;
 
 /// Three nodes; each pair of directions has its own wire, so one node can be cut off.
-pub struct Wired {
+pub(crate) struct Wired {
     pub nodes: Vec<TestNode>,
     /// `wires[a][b]` carries what `a` dials to `b`.
     wires: Vec<Vec<Wire>>,
@@ -21,11 +21,11 @@ pub struct Wired {
 }
 
 impl Wired {
-    pub async fn start() -> Self {
+    pub(crate) async fn start() -> Self {
         Self::start_with(|settings| settings).await
     }
 
-    pub async fn start_with(shape: impl Fn(ClusterSettings) -> ClusterSettings) -> Self {
+    pub(crate) async fn start_with(shape: impl Fn(ClusterSettings) -> ClusterSettings) -> Self {
         let plan = Plan::new(3, Mode::File);
         let mut wires = Vec::new();
         for _ in 0..3 {
@@ -67,7 +67,7 @@ impl Wired {
         }
     }
 
-    pub fn each_wire_of(&self, node: usize, act: impl Fn(&Wire)) {
+    pub(crate) fn each_wire_of(&self, node: usize, act: impl Fn(&Wire)) {
         for other in (0..3).filter(|other| *other != node) {
             act(&self.wires[node][other]);
             act(&self.wires[other][node]);
@@ -76,7 +76,7 @@ impl Wired {
 }
 
 impl Wired {
-    pub fn each_wire_between(&self, a: usize, b: usize, act: impl Fn(&Wire)) {
+    pub(crate) fn each_wire_between(&self, a: usize, b: usize, act: impl Fn(&Wire)) {
         act(&self.wires[a][b]);
         act(&self.wires[b][a]);
     }
@@ -128,7 +128,7 @@ impl Wired {
 
     /// Waits for each node separately, because a busy machine can pause a node for a second and
     /// force it to catch up even without a fault.
-    pub async fn all_serve(&self) {
+    pub(crate) async fn all_serve(&self) {
         let serves = |node: &TestNode| node.cluster.is_ready() && !node.cluster.is_stale();
         let waits = |node: &TestNode| (node.cluster.is_stale(), node.cluster.status().waiting_for);
         let states = || format!("{:?}", self.nodes.iter().map(waits).collect::<Vec<_>>());

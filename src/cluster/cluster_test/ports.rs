@@ -29,7 +29,7 @@ static UNUSED: LazyLock<Mutex<Vec<u16>>> = LazyLock::new(|| {
 });
 
 /// Returns a port that was free a moment ago and that no other test of this run is using.
-pub fn reserve() -> u16 {
+pub(crate) fn reserve() -> u16 {
     let mut unused = UNUSED.lock().expect("the lock is not poisoned");
     std::iter::from_fn(|| unused.pop())
         .find(|&port| TcpListener::bind(("127.0.0.1", port)).is_ok())

@@ -105,7 +105,12 @@ impl Trio {
         let runtimes = [(); 3].map(|()| raft_runtime(1, 2).unwrap());
         let start = |(number, runtime): (usize, &Runtime)| {
             let storage = Arc::new(test.block_on(plan.open(number)).unwrap());
-            let starting = Cluster::start(plan.settings(number), storage, Arc::clone(&hooks) as _);
+            let starting = Cluster::start(
+                plan.settings(number),
+                None,
+                storage,
+                Arc::clone(&hooks) as _,
+            );
             TestNode {
                 cluster: runtime.block_on(starting).unwrap(),
                 hooks: Arc::default(),
@@ -230,7 +235,7 @@ fn pings_are_answered_while_a_node_installs_a_snapshot() {
     let hooks = Arc::<SlowInstall>::default();
     let gate = hooks.gate.write();
     let storage = Arc::new(test.block_on(plan.open(1)).unwrap());
-    let starting = Cluster::start(settings(1, None), storage, Arc::clone(&hooks) as _);
+    let starting = Cluster::start(settings(1, None), None, storage, Arc::clone(&hooks) as _);
     let joiner = TestNode {
         cluster: runtime.block_on(starting).unwrap(),
         hooks: Arc::default(),

@@ -34,6 +34,7 @@ async fn start(plan: &Plan, node: usize) -> (TestNode, Arc<Storage>) {
     let hooks = Arc::new(Recorder::default());
     let cluster = Cluster::start(
         plan.settings(node),
+        None,
         Arc::clone(&storage),
         Arc::clone(&hooks) as _,
     )

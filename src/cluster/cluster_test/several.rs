@@ -409,7 +409,7 @@ async fn leadership_is_spread_in_a_stable_cluster() {
 }
 
 /// Makes the node forget all log entries it has a snapshot for.
-pub async fn purge(node: &TestNode) {
+pub(crate) async fn purge(node: &TestNode) {
     for group in node.cluster.groups() {
         let applied = group.status().applied_index;
         group.raft.trigger().snapshot().await.unwrap();

@@ -85,6 +85,7 @@ impl Joining {
         };
         let cluster = Cluster::start(
             settings,
+            None,
             Arc::new(plan.open(1).await.unwrap()),
             Arc::clone(&loads) as _,
         )
@@ -192,6 +193,7 @@ async fn shards_load_concurrently_at_the_start() {
     let (loads, blocked) = SlowLoads::after(0).await;
     let starting = Cluster::start(
         plan.settings(0),
+        None,
         Arc::new(plan.open(0).await.unwrap()),
         Arc::clone(&loads) as _,
     );

@@ -10,7 +10,7 @@ use super::partition::Wired;
 use super::wire::Wire;
 
 /// Retains with the acknowledgement that means "everywhere".
-pub async fn retain_everywhere(node: &TestNode, topic: &str) {
+pub(crate) async fn retain_everywhere(node: &TestNode, topic: &str) {
     let outcome = node
         .cluster
         .submit_everywhere(ShardId::of(topic, SHARDS), retain(topic))
@@ -18,7 +18,7 @@ pub async fn retain_everywhere(node: &TestNode, topic: &str) {
     assert_eq!(outcome, Ok(Outcome::Done), "{topic}");
 }
 
-pub fn has(node: &TestNode, topic: &str) -> bool {
+pub(crate) fn has(node: &TestNode, topic: &str) -> bool {
     let read = |state: &State| !state.retained_matching(topic, 0).is_empty();
     node.cluster.read(ShardId::of(topic, SHARDS), read).unwrap()
 }

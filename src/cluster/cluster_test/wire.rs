@@ -26,14 +26,14 @@ const THERE: usize = 0;
 const BACK: usize = 1;
 
 /// Forwards to one node what others send it, unless it is cut.
-pub struct Wire {
+pub(crate) struct Wire {
     pub address: SocketAddr,
     fault: watch::Sender<Fault>,
     _forward: Arc<RwLock<()>>,
 }
 
 impl Wire {
-    pub async fn to(target: SocketAddr) -> Self {
+    pub(crate) async fn to(target: SocketAddr) -> Self {
         // It stays free while the wire refuses.
         let mut listener = TcpListener::bind(free_address()).await.unwrap();
         let address = listener.local_addr().unwrap();
@@ -78,31 +78,31 @@ impl Wire {
         }
     }
 
-    pub fn cut(&self) {
+    pub(crate) fn cut(&self) {
         self.fault.send_modify(|fault| fault.cut = [true; 2]);
     }
 
     /// Connections end, and new ones are refused, as by a firewall that rejects.
-    pub fn refuse(&self) {
+    pub(crate) fn refuse(&self) {
         self.fault.send_modify(|fault| fault.refuses = true);
     }
 
     /// Nothing comes to the node behind the wire; what it sends passes.
-    pub fn cut_there(&self) {
+    pub(crate) fn cut_there(&self) {
         self.fault.send_modify(|fault| fault.cut[THERE] = true);
     }
 
     /// The other way round.
-    pub fn cut_back(&self) {
+    pub(crate) fn cut_back(&self) {
         self.fault.send_modify(|fault| fault.cut[BACK] = true);
     }
 
     /// What passes takes so long, each way.
-    pub fn delay(&self, delay: Duration) {
+    pub(crate) fn delay(&self, delay: Duration) {
         self.fault.send_modify(|fault| fault.delay = delay);
     }
 
-    pub fn mend(&self) {
+    pub(crate) fn mend(&self) {
         self.fault.send_replace(Fault::default());
     }
 }

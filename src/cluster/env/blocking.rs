@@ -87,7 +87,7 @@ pub async fn blocking_read<R: Send + 'static>(
 }
 
 /// Runs `work` on a thread that may block, without waiting for it.
-pub fn spawn_detached(work: impl FnOnce() + Send + 'static) {
+pub(crate) fn spawn_detached(work: impl FnOnce() + Send + 'static) {
     #[cfg(feature = "sim")]
     if super::simulated::is_on() {
         return work();

@@ -1,6 +1,6 @@
 //! The clock, randomness, sockets and blocking calls. The simulator replaces all of them.
 
-pub mod blocking;
+pub(crate) mod blocking;
 pub mod clock;
 pub mod random;
 #[cfg(feature = "sim")]

@@ -75,7 +75,7 @@ pub fn swap(turn: Option<Turn>) -> Option<Turn> {
     TURN.replace(turn)
 }
 
-pub fn is_on() -> bool {
+pub(crate) fn is_on() -> bool {
     TURN.with_borrow(Option::is_some)
 }
 

@@ -48,7 +48,7 @@ pub enum Reading {
 }
 
 /// The writing side of a connection.
-pub enum Writing {
+pub(crate) enum Writing {
     Tcp(tcp::OwnedWriteHalf),
     Tls(Shared),
     #[cfg(feature = "sim")]
@@ -60,7 +60,7 @@ pub enum Writing {
 pub struct Shared(Arc<Mutex<TlsStream<BufReader<Stream>>>>);
 
 impl Listener {
-    pub async fn bind(address: SocketAddr) -> io::Result<Self> {
+    pub(crate) async fn bind(address: SocketAddr) -> io::Result<Self> {
         #[cfg(feature = "sim")]
         if let Some(net) = simulated::net() {
             return net.listen(address);
@@ -68,7 +68,7 @@ impl Listener {
         TcpListener::bind(address).await.map(Self::Tcp)
     }
 
-    pub async fn accept(&self) -> io::Result<(Stream, SocketAddr)> {
+    pub(crate) async fn accept(&self) -> io::Result<(Stream, SocketAddr)> {
         match self {
             Self::Tcp(listener) => listener
                 .accept()
@@ -84,7 +84,7 @@ impl Listener {
 }
 
 impl Stream {
-    pub async fn connect(address: &str) -> io::Result<Self> {
+    pub(crate) async fn connect(address: &str) -> io::Result<Self> {
         #[cfg(feature = "sim")]
         if simulated::is_on() {
             let connecting = simulated::net().map(|net| net.connect(address));
@@ -97,7 +97,7 @@ impl Stream {
     }
 
     /// The underlying socket. `None` in a simulated node.
-    pub fn tcp(&self) -> Option<&TcpStream> {
+    pub(crate) fn tcp(&self) -> Option<&TcpStream> {
         match self {
             Self::Tcp(stream) => Some(stream),
             Self::Tls(stream) => stream.get_ref().0.get_ref().tcp(),
@@ -112,7 +112,7 @@ impl Stream {
     }
 
     /// Disables Nagle's algorithm.
-    pub fn set_nodelay(&self) -> io::Result<()> {
+    pub(crate) fn set_nodelay(&self) -> io::Result<()> {
         match self {
             Self::Tcp(stream) => stream.set_nodelay(true),
             Self::Tls(stream) => stream.get_ref().0.get_ref().set_nodelay(),
@@ -121,7 +121,7 @@ impl Stream {
         }
     }
 
-    pub fn into_split(self) -> (Reading, Writing) {
+    pub(crate) fn into_split(self) -> (Reading, Writing) {
         match self {
             Self::Tcp(stream) => {
                 let (read, write) = stream.into_split();
@@ -148,7 +148,7 @@ impl Stream {
 
 impl Writing {
     /// Makes closing the connection discard all data that the peer has not acknowledged.
-    pub fn discard_unsent(&self) -> io::Result<()> {
+    pub(crate) fn discard_unsent(&self) -> io::Result<()> {
         match self {
             Self::Tcp(write) => {
                 socket2::SockRef::from(write.as_ref()).set_linger(Some(Duration::ZERO))

@@ -26,11 +26,11 @@ const INQUIRY_TERM: u64 = 0;
 /// The peer with the longest log, if that is longer than this replica's. It is known from the
 /// acceptance of a loss until the group has a leader.
 #[derive(Default)]
-pub struct LongerLog(Mutex<Option<(LogId, NodeId)>>);
+pub(crate) struct LongerLog(Mutex<Option<(LogId, NodeId)>>);
 
 impl LongerLog {
     /// Whether this request may neither be sent nor executed.
-    pub fn blocks(&self, request: &Request) -> bool {
+    pub(crate) fn blocks(&self, request: &Request) -> bool {
         let (Request::Vote(election) | Request::PreVote(election)) = request else {
             return false;
         };
@@ -42,17 +42,17 @@ impl LongerLog {
 
 impl Group {
     /// The name of the peer whose longer log this replica waits for.
-    pub fn longer_log_holder(&self) -> Option<String> {
+    pub(crate) fn longer_log_holder(&self) -> Option<String> {
         let (_, peer) = (*self.longer_log.0.lock())?;
         self.transport.as_ref()?.name_of(peer)
     }
 
-    pub fn forget_longer_log(&self) {
+    pub(crate) fn forget_longer_log(&self) {
         *self.longer_log.0.lock() = None;
     }
 
     /// Asks the reachable voters for their logs.
-    pub async fn find_longer_log(&self) {
+    pub(crate) async fn find_longer_log(&self) {
         let Some(transport) = &self.transport else {
             return;
         };

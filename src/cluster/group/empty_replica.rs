@@ -17,19 +17,19 @@ use crate::replica::NodeId;
 /// A peer's report on a group: the leader id of its vote, and its voter sets. A decision needs a
 /// majority of each set.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct TermReport {
+pub(crate) struct TermReport {
     pub leader: LeaderId,
     pub voters: Vec<Vec<NodeId>>,
 }
 
 /// The reports that this process has received for one group.
 #[derive(Debug, Default)]
-pub struct TermReports {
+pub(crate) struct TermReports {
     of: BTreeMap<NodeId, TermReport>,
 }
 
 impl TermReports {
-    pub fn record(&mut self, by: NodeId, report: TermReport) {
+    pub(crate) fn record(&mut self, by: NodeId, report: TermReport) {
         let known = self.of.entry(by).or_default();
         // An older report may arrive later over another route.
         let leader = known.leader.max(report.leader);
@@ -40,19 +40,19 @@ impl TermReports {
     }
 
     /// Whether any peer has reported.
-    pub fn is_any(&self) -> bool {
+    pub(crate) fn is_any(&self) -> bool {
         !self.of.is_empty()
     }
 
     /// Whether `leader` has reported a vote for itself, and `own` may follow it in that term.
-    pub fn confirm(&self, own: NodeId, leader: NodeId) -> bool {
+    pub(crate) fn confirm(&self, own: NodeId, leader: NodeId) -> bool {
         self.of.get(&leader).is_some_and(|report| {
             report.leader.node == leader && self.may_follow(own, leader, report.leader.term)
         })
     }
 
     /// Whether the empty replica `own` may accept data from this leader.
-    pub fn may_follow(&self, own: NodeId, leader: NodeId, term: u64) -> bool {
+    pub(crate) fn may_follow(&self, own: NodeId, leader: NodeId, term: u64) -> bool {
         let Some(report) = self.of.get(&leader) else {
             return false;
         };

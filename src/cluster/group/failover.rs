@@ -12,7 +12,7 @@ use super::LeaderView;
 
 /// Failover statistics of one group.
 #[derive(Debug)]
-pub struct Failovers {
+pub(crate) struct Failovers {
     /// The last usable leader.
     leader: Option<NodeId>,
     /// Monotonic time of the last contact with the old leader, while there is no new one.
@@ -34,7 +34,7 @@ impl Default for Failovers {
 
 impl Failovers {
     /// Records the change from `before` to `view` at `now_ms`.
-    pub fn step(&mut self, before: &LeaderView, view: &LeaderView, now_ms: u64) {
+    pub(crate) fn step(&mut self, before: &LeaderView, view: &LeaderView, now_ms: u64) {
         let Some(leader) = served(view) else {
             if self.leader.is_some() && self.lost_ms.is_none() {
                 self.lost_ms = Some(before.contact_ms);
@@ -59,12 +59,12 @@ impl Failovers {
     }
 
     /// Number of leader changes observed.
-    pub fn changes(&self) -> u64 {
+    pub(crate) fn changes(&self) -> u64 {
         self.changes
     }
 
     /// Failover durations in seconds.
-    pub fn seconds(&self) -> &Histogram {
+    pub(crate) fn seconds(&self) -> &Histogram {
         &self.seconds
     }
 }

@@ -2,13 +2,13 @@
 
 mod accepted_loss;
 mod dropped_copy;
-pub mod empty_replica;
-pub mod failover;
-pub mod network;
-pub mod placement;
+pub(crate) mod empty_replica;
+pub(crate) mod failover;
+pub(crate) mod network;
+pub(crate) mod placement;
 mod short_lease;
 mod silent_leader;
-pub mod stale_data;
+pub(crate) mod stale_data;
 mod step_down;
 
 use std::collections::BTreeSet;
@@ -58,7 +58,7 @@ const SNAPSHOT_ENTRIES: u64 = 5_000;
 const KEPT_ENTRIES: u64 = 5_000;
 /// A snapshot is also due after this many log bytes. The log is then purged up to the previous
 /// snapshot, so about twice as much is kept.
-pub const SNAPSHOT_LOG_BYTES: u64 = 32 * 1024 * 1024;
+pub(crate) const SNAPSHOT_LOG_BYTES: u64 = 32 * 1024 * 1024;
 /// Interval of checks for contact with the leader. Its loss does not change openraft's metrics.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Interval of log position checks while the log grows. Each entry changes the metrics several
@@ -69,7 +69,7 @@ const PURGE_WAIT: Duration = Duration::from_secs(1);
 
 /// This node's view of a group's leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct LeaderView {
+pub(crate) struct LeaderView {
     pub leader: Option<NodeId>,
     pub term: u64,
     /// This node leads, has applied everything its predecessors committed, and holds the leader
@@ -88,7 +88,7 @@ pub struct LeaderView {
 
 impl LeaderView {
     /// How long no leader has been reachable.
-    pub fn leaderless_ms(&self, now_ms: u64) -> u64 {
+    pub(crate) fn leaderless_ms(&self, now_ms: u64) -> u64 {
         if self.reachable {
             0
         } else {
@@ -97,13 +97,13 @@ impl LeaderView {
     }
 
     /// The leader, if it is reachable.
-    pub fn reachable_leader(&self) -> Option<NodeId> {
+    pub(crate) fn reachable_leader(&self) -> Option<NodeId> {
         self.leader.filter(|_| self.reachable)
     }
 }
 
 /// A group's replica.
-pub struct Group {
+pub(crate) struct Group {
     pub index: u16,
     node: NodeId,
     pub raft: Raft,
@@ -171,7 +171,7 @@ fn alone_since(node: NodeId, metrics: &RaftMetrics<TypeConfig>) -> Option<u64> {
 }
 
 /// A guard that is held during a membership change.
-pub struct Change {
+pub(crate) struct Change {
     changing: Arc<AtomicBool>,
 }
 
@@ -183,7 +183,7 @@ impl Drop for Change {
 
 impl Group {
     /// Starts the replica; `machine` was loaded from `state`.
-    pub async fn start(
+    pub(crate) async fn start(
         index: u16,
         network: Network,
         config: Arc<Config>,
@@ -257,36 +257,36 @@ impl Group {
     }
 
     /// The group's name as shown to operators.
-    pub fn name(&self) -> String {
+    pub(crate) fn name(&self) -> String {
         group_name(self.index)
     }
 
     /// `None` for meta.
-    pub fn shard(&self) -> Option<ShardId> {
+    pub(crate) fn shard(&self) -> Option<ShardId> {
         self.index.checked_sub(1).map(ShardId)
     }
 
-    pub fn view(&self) -> LeaderView {
+    pub(crate) fn view(&self) -> LeaderView {
         *self.view.borrow()
     }
 
-    pub fn watch(&self) -> watch::Receiver<LeaderView> {
+    pub(crate) fn watch(&self) -> watch::Receiver<LeaderView> {
         self.view.subscribe()
     }
 
     /// A replica that may not vote neither grants votes nor stands for election, where it would
     /// vote for itself. This does not use openraft's election switch, which drain controls.
-    pub fn set_may_vote(&self, may: bool) {
+    pub(crate) fn set_may_vote(&self, may: bool) {
         self.may_vote.store(may, Ordering::Release);
     }
 
-    pub fn may_vote(&self) -> bool {
+    pub(crate) fn may_vote(&self) -> bool {
         self.may_vote.load(Ordering::Acquire)
     }
 
     /// Sets whether this replica stands for election. A current leader keeps leading until it
     /// transfers.
-    pub fn set_may_lead(&self, may: bool) {
+    pub(crate) fn set_may_lead(&self, may: bool) {
         // Setting a switch wakes Raft's task, even if the value is the same.
         let switches = self.raft.runtime_config();
         if switches.is_elect_enabled() != may {
@@ -294,22 +294,22 @@ impl Group {
         }
     }
 
-    pub fn set_counts_from(&self, index: u64) {
+    pub(crate) fn set_counts_from(&self, index: u64) {
         self.counts_from.store(index, Ordering::Release);
     }
 
-    pub fn counts_from(&self) -> Option<u64> {
+    pub(crate) fn counts_from(&self) -> Option<u64> {
         Some(self.counts_from.load(Ordering::Acquire)).filter(|index| *index > 0)
     }
 
     /// The terms that peers reported to this replica while it was empty.
-    pub fn term_reports(&self) -> parking_lot::MutexGuard<'_, TermReports> {
+    pub(crate) fn term_reports(&self) -> parking_lot::MutexGuard<'_, TermReports> {
         self.term_reports.lock()
     }
 
     /// This replica's vote and voters. `None` if it knows none, or is empty and may have forgotten
     /// a vote.
-    pub fn term_report(&self) -> Option<TermReport> {
+    pub(crate) fn term_report(&self) -> Option<TermReport> {
         if !self.may_vote() {
             return None;
         }
@@ -327,7 +327,7 @@ impl Group {
     }
 
     /// The last index that `peer` has acknowledged, and this node's leader id, if this node leads.
-    pub fn acknowledged_by(&self, peer: NodeId) -> Option<(LeaderId, u64)> {
+    pub(crate) fn acknowledged_by(&self, peer: NodeId) -> Option<(LeaderId, u64)> {
         self.read_metrics(|metrics| {
             let matched = (*metrics.replication.as_ref()?.get(&peer)?)?;
             let leader = LeaderId {
@@ -341,7 +341,7 @@ impl Group {
 
     /// Whether this replica lacks the entry at `index`, although no leader after `leader` can have
     /// removed it.
-    pub async fn has_lost(&self, leader: LeaderId, index: u64) -> bool {
+    pub(crate) async fn has_lost(&self, leader: LeaderId, index: u64) -> bool {
         // The vote is read last, because it is stored before the truncation that it allows.
         let has_entry = self
             .last_log_id()
@@ -363,7 +363,7 @@ impl Group {
     }
 
     /// The error that stopped the replica permanently, such as a storage failure.
-    pub fn failure(&self) -> Option<String> {
+    pub(crate) fn failure(&self) -> Option<String> {
         let stopped = self.read_metrics(|metrics| {
             metrics
                 .running_state
@@ -375,7 +375,7 @@ impl Group {
     }
 
     /// The index of the current membership entry, if it is applied locally.
-    pub fn applied_membership(&self) -> Option<u64> {
+    pub(crate) fn applied_membership(&self) -> Option<u64> {
         self.read_metrics(|metrics| {
             let index = (*metrics.membership_config.log_id()).as_ref()?.index();
             metrics
@@ -386,21 +386,21 @@ impl Group {
     }
 
     /// Whether the group is in joint consensus: only the first step of a membership change is done.
-    pub fn is_joint(&self) -> bool {
+    pub(crate) fn is_joint(&self) -> bool {
         self.membership().membership().get_joint_config().len() > 1
     }
 
     /// The index of the last log entry, committed or not.
-    pub fn last_index(&self) -> u64 {
+    pub(crate) fn last_index(&self) -> u64 {
         self.read_metrics(|metrics| metrics.last_log_index.unwrap_or(0))
     }
 
-    pub fn applied_index(&self) -> u64 {
+    pub(crate) fn applied_index(&self) -> u64 {
         self.read_metrics(|metrics| metrics.last_applied.map_or(0, |id| id.index()))
     }
 
     /// Returns `None` while another membership change is in progress.
-    pub fn begin_change(&self) -> Option<Change> {
+    pub(crate) fn begin_change(&self) -> Option<Change> {
         let begun = !self.changing.swap(true, Ordering::AcqRel);
         begun.then(|| Change {
             changing: Arc::clone(&self.changing),
@@ -408,7 +408,7 @@ impl Group {
     }
 
     /// Entries that this replica knows to be committed and has not applied.
-    pub fn lag(&self) -> u64 {
+    pub(crate) fn lag(&self) -> u64 {
         self.read_metrics(|metrics| {
             let committed = metrics.cluster_committed.map_or(0, |id| id.index());
             committed.saturating_sub(metrics.last_applied.map_or(0, |id| id.index()))
@@ -416,12 +416,12 @@ impl Group {
     }
 
     /// Whether openraft considers this node the leader, even if it cannot commit.
-    pub fn is_leader(&self) -> bool {
+    pub(crate) fn is_leader(&self) -> bool {
         self.read_metrics(|metrics| metrics.state.is_leader())
     }
 
     /// The most up-to-date connected voter, if this node leads. Ties go to the preferred leader.
-    pub fn successor(&self, connected: impl Fn(NodeId) -> bool) -> Option<NodeId> {
+    pub(crate) fn successor(&self, connected: impl Fn(NodeId) -> bool) -> Option<NodeId> {
         let metrics = self.metrics();
         if !metrics.state.is_leader() {
             return None;
@@ -442,7 +442,7 @@ impl Group {
     }
 
     /// Writes the applied state to the store without flushing it. Blocks on the disk.
-    pub fn write_state(&self) -> std::io::Result<()> {
+    pub(crate) fn write_state(&self) -> std::io::Result<()> {
         self.applied.write().map(|_| ())
     }
 
@@ -450,33 +450,33 @@ impl Group {
         &self.log
     }
 
-    pub fn applied_state(&self) -> &AppliedState {
+    pub(crate) fn applied_state(&self) -> &AppliedState {
         &self.applied
     }
 
     /// Locks and returns the failover statistics.
-    pub fn failovers(&self) -> parking_lot::MutexGuard<'_, Failovers> {
+    pub(crate) fn failovers(&self) -> parking_lot::MutexGuard<'_, Failovers> {
         self.failovers.lock()
     }
 
     /// Whether the log waits, or has just waited, longer than `limit_ms` for the disk.
-    pub fn is_disk_slow(&self, limit_ms: u64, now_ms: u64) -> bool {
+    pub(crate) fn is_disk_slow(&self, limit_ms: u64, now_ms: u64) -> bool {
         self.log.flush_delay.exceeds(limit_ms, now_ms)
     }
 
     /// Bytes appended to the log since the start.
-    pub fn appended_bytes(&self) -> u64 {
+    pub(crate) fn appended_bytes(&self) -> u64 {
         self.log.appended_bytes()
     }
 
     /// A copy of the metrics, which allocates. Frequent callers use [`Self::read_metrics`].
-    pub fn metrics(&self) -> RaftMetrics<TypeConfig> {
+    pub(crate) fn metrics(&self) -> RaftMetrics<TypeConfig> {
         self.read_metrics(Clone::clone)
     }
 
     /// Reads the metrics in place. Raft cannot update them meanwhile, so `read` must be short, take
     /// no lock and not read them again.
-    pub fn read_metrics<R>(&self, read: impl FnOnce(&RaftMetrics<TypeConfig>) -> R) -> R {
+    pub(crate) fn read_metrics<R>(&self, read: impl FnOnce(&RaftMetrics<TypeConfig>) -> R) -> R {
         use openraft::async_runtime::watch::WatchReceiver;
         let receiver = self.raft.metrics();
         let metrics = receiver.borrow_watched();
@@ -484,7 +484,7 @@ impl Group {
     }
 
     /// The newest membership in the log, committed or not.
-    pub fn membership(&self) -> Arc<StoredMembership> {
+    pub(crate) fn membership(&self) -> Arc<StoredMembership> {
         self.read_metrics(|metrics| Arc::clone(&metrics.membership_config))
     }
 
@@ -497,7 +497,7 @@ impl Group {
     }
 
     /// Executes a peer's RPC.
-    pub async fn execute(&self, from: NodeId, request: Request) -> Response {
+    pub(crate) async fn execute(&self, from: NodeId, request: Request) -> Response {
         if let Some(response) = self.answer_inquiry(&request).await {
             return response;
         }
@@ -575,7 +575,7 @@ impl Group {
 
     /// Keeps the leader view up to date and calls `changed` when `leads` changes. Runs until the
     /// group or the node stops.
-    pub async fn watch_leader(
+    pub(crate) async fn watch_leader(
         self: Arc<Self>,
         cancel: CancellationToken,
         changed: impl Fn(bool) + Send + 'static,
@@ -754,7 +754,7 @@ impl Group {
     /// itself. Returns true once the entries are removed from disk. Otherwise the caller retries
     /// with the same index: a snapshot must cover it first, and an entry stays while it is being
     /// sent.
-    pub async fn purge_log(&self, through: u64) -> bool {
+    pub(crate) async fn purge_log(&self, through: u64) -> bool {
         let metrics = self.metrics();
         let has_it =
             |matched: &Option<LogId>| matched.is_some_and(|matched| matched.index() >= through);
@@ -806,7 +806,7 @@ impl Group {
     }
 
     /// Term and index of this replica's last entry, if it has one.
-    pub async fn last_entry(&self) -> Result<Option<(u64, u64)>, std::io::Error> {
+    pub(crate) async fn last_entry(&self) -> Result<Option<(u64, u64)>, std::io::Error> {
         let state = self.log.clone().get_log_state().await?;
         Ok(state
             .last_log_id
@@ -815,7 +815,7 @@ impl Group {
 
     /// Drops the lease of a leader whose process is gone. If this node is the successor, it stands
     /// for election.
-    pub async fn replace_leader(&self, gone: NodeId, successor: NodeId) {
+    pub(crate) async fn replace_leader(&self, gone: NodeId, successor: NodeId) {
         let vote = self.metrics().vote;
         let outcome = if vote.is_committed() && *vote.leader_id().node_id() == gone {
             let request = TransferLeaderRequest::new(vote, successor, None);
@@ -839,7 +839,7 @@ impl Group {
         tracing::debug!(group = self.name(), gone, successor, ?outcome, "succession");
     }
 
-    pub fn status(&self) -> GroupStatus {
+    pub(crate) fn status(&self) -> GroupStatus {
         let metrics = self.metrics();
         GroupStatus {
             name: group_name(self.index),
@@ -862,7 +862,7 @@ impl Group {
 }
 
 /// The openraft configuration for all groups of a node.
-pub fn raft_config(settings: &ClusterSettings) -> Result<Arc<Config>, ClusterError> {
+pub(crate) fn raft_config(settings: &ClusterSettings) -> Result<Arc<Config>, ClusterError> {
     let entries = (SNAPSHOT_ENTRIES, KEPT_ENTRIES * settings.log_factor());
     #[cfg(feature = "sim")]
     let (snapshot_entries, kept_entries) = if crate::env::simulated::is_on() {

@@ -48,7 +48,7 @@ type RpcError = RPCError<TypeConfig>;
 type Appended<'s> = BoxStream<'s, Result<AppendResult<TypeConfig>, RpcError>>;
 
 /// Creates the RPC clients of one group. A single node has no transport and needs none.
-pub struct Network {
+pub(crate) struct Network {
     pub transport: Option<Arc<Transport>>,
     pub node: NodeId,
     pub group: u16,
@@ -84,7 +84,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 }
 
 /// The RPC client for one peer and group.
-pub struct Caller {
+pub(crate) struct Caller {
     transport: Option<Arc<Transport>>,
     node: NodeId,
     group: u16,

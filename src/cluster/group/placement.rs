@@ -6,17 +6,17 @@ use crate::replica::NodeId;
 
 /// More voters would only slow down commits. Further members replicate as learners, so that every
 /// node can route locally.
-pub const VOTERS_MAX: usize = 5;
+pub(crate) const VOTERS_MAX: usize = 5;
 /// The smallest group that keeps its majority without one voter. Acknowledged data is then always
 /// on two disks.
 pub(crate) const VOTERS_MIN: usize = 3;
 
 /// The zone of each node that has one. All other nodes count as one further zone.
-pub type Zones = BTreeMap<NodeId, String>;
+pub(crate) type Zones = BTreeMap<NodeId, String>;
 
 /// The input of `placement`.
 #[derive(Debug, Clone, Default)]
-pub struct Candidates {
+pub(crate) struct Candidates {
     /// The nodes that can vote.
     pub members: BTreeSet<NodeId>,
     /// The nodes that vote at present.
@@ -33,7 +33,7 @@ pub struct Candidates {
 ///
 /// Four voters tolerate one failure, as three do. So three vote if only they tolerate the loss of a
 /// zone.
-pub fn placement(group: u16, candidates: &Candidates) -> BTreeSet<NodeId> {
+pub(crate) fn placement(group: u16, candidates: &Candidates) -> BTreeSet<NodeId> {
     let placed = spread(group, candidates, VOTERS_MAX);
     if placed.len() == 4 && critical_zone(&placed, &candidates.zones).is_some() {
         let three = spread(group, candidates, 3);
@@ -79,14 +79,17 @@ fn spread(group: u16, candidates: &Candidates, count: usize) -> BTreeSet<NodeId>
 
 /// A zone without which the other voters are no majority.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct CriticalZone<'a> {
+pub(crate) struct CriticalZone<'a> {
     /// `None` for the nodes without a zone.
     pub name: Option<&'a str>,
     pub voters: usize,
 }
 
 /// The zone that holds half of the voters or more, if there is one.
-pub fn critical_zone<'a>(voters: &BTreeSet<NodeId>, zones: &'a Zones) -> Option<CriticalZone<'a>> {
+pub(crate) fn critical_zone<'a>(
+    voters: &BTreeSet<NodeId>,
+    zones: &'a Zones,
+) -> Option<CriticalZone<'a>> {
     let zone_of = |node: &NodeId| CriticalZone {
         name: zones.get(node).map(String::as_str),
         voters: in_zone_of(*node, voters, zones),
@@ -107,7 +110,7 @@ fn in_zone_of(node: NodeId, nodes: &BTreeSet<NodeId>, zones: &Zones) -> usize {
 }
 
 /// The voter that should lead, so that leadership is spread evenly.
-pub fn preferred_leader(group: u16, voters_alive: &BTreeSet<NodeId>) -> Option<NodeId> {
+pub(crate) fn preferred_leader(group: u16, voters_alive: &BTreeSet<NodeId>) -> Option<NodeId> {
     let count = voters_alive.len();
     (count > 0)
         .then(|| voters_alive.iter().nth(usize::from(group) % count).copied())
@@ -122,4 +125,4 @@ fn weight(group: u16, node: NodeId) -> u64 {
 
 #[cfg(test)]
 #[path = "placement_test.rs"]
-pub mod tests;
+pub(crate) mod tests;

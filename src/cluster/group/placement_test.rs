@@ -7,7 +7,7 @@ fn nodes(range: std::ops::Range<u64>) -> BTreeSet<NodeId> {
 }
 
 /// One member per character, which is its zone. `-` is a member without a zone.
-pub fn candidates(layout: &str) -> Candidates {
+pub(crate) fn candidates(layout: &str) -> Candidates {
     let zones = (0..)
         .zip(layout.chars())
         .filter(|(_, zone)| *zone != '-')

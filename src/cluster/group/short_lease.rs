@@ -11,14 +11,14 @@ use crate::visibility::lease::DRIFT_DIVISOR;
 
 /// One replica's short lease.
 #[derive(Debug)]
-pub struct ShortLease {
+pub(crate) struct ShortLease {
     /// The silence after which voters disregard the leader's Raft lease.
     pub silence_ms: u64,
     until_ms: AtomicU64,
 }
 
 impl ShortLease {
-    pub fn new(silence_ms: u64) -> Self {
+    pub(crate) fn new(silence_ms: u64) -> Self {
         Self {
             silence_ms,
             until_ms: AtomicU64::new(0),
@@ -27,7 +27,7 @@ impl ShortLease {
 
     /// Renews the lease and returns whether it is valid. A majority has acknowledged an append sent
     /// at `acked_ms`, and every voter has answered a ping sent at `pinged_ms`.
-    pub fn renew(&self, acked_ms: u64, pinged_ms: u64, now_ms: u64) -> bool {
+    pub(crate) fn renew(&self, acked_ms: u64, pinged_ms: u64, now_ms: u64) -> bool {
         let length_ms = self.silence_ms - self.silence_ms / DRIFT_DIVISOR;
         let mut until_ms = self
             .until_ms
@@ -42,7 +42,7 @@ impl ShortLease {
     }
 
     /// Time until the lease ends. `None` if it has ended.
-    pub fn remaining_ms(&self, now_ms: u64) -> Option<u64> {
+    pub(crate) fn remaining_ms(&self, now_ms: u64) -> Option<u64> {
         self.until_ms
             .load(Ordering::Relaxed)
             .checked_sub(now_ms)

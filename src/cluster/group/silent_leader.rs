@@ -26,7 +26,7 @@ impl Group {
     }
 
     /// For how long the leader has been silent beyond its lease. `None` if the lease may be valid.
-    pub fn overdue_ms(&self, leader: NodeId) -> Option<u64> {
+    pub(crate) fn overdue_ms(&self, leader: NodeId) -> Option<u64> {
         let silent_ms = self.transport.as_ref()?.observed_silence_ms(leader);
         silent_ms.checked_sub(self.short_lease_ms(leader).unwrap_or(self.lease_ms))
     }
@@ -83,7 +83,7 @@ impl Group {
 
     /// Stands for election if a majority would vote for this replica instead of the silent leader.
     /// Returns whether it did.
-    pub async fn stand_against(&self, leader: NodeId) -> bool {
+    pub(crate) async fn stand_against(&self, leader: NodeId) -> bool {
         let Some(vote) = self.current_vote().await else {
             return false;
         };

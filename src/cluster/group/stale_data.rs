@@ -22,7 +22,7 @@ use crate::transport::Transport;
 const CONNECT_MS: u64 = 1_000;
 
 /// The progress of the check, shared by all groups of a node.
-pub struct DataCheck {
+pub(crate) struct DataCheck {
     /// The version that this node started with. `None` if it needs no check.
     pub version: Option<DataVersion>,
     members: Vec<NodeId>,
@@ -52,7 +52,7 @@ impl Responses {
 }
 
 impl DataCheck {
-    pub fn new(version: Option<DataVersion>, members: Vec<NodeId>) -> Self {
+    pub(crate) fn new(version: Option<DataVersion>, members: Vec<NodeId>) -> Self {
         Self {
             version,
             members,
@@ -63,36 +63,36 @@ impl DataCheck {
     }
 
     /// Notes that the node begins to dial its peers.
-    pub fn begin(&self) {
+    pub(crate) fn begin(&self) {
         self.responses.lock().dialed_ms = Some(monotonic_ms());
     }
 
-    pub fn is_over(&self) -> bool {
+    pub(crate) fn is_over(&self) -> bool {
         self.is_over.load(Ordering::Acquire)
     }
 
-    pub fn end(&self) {
+    pub(crate) fn end(&self) {
         self.is_over.store(true, Ordering::Release);
     }
 
-    pub fn record(&self, from: NodeId, knows_newer_data: bool) {
+    pub(crate) fn record(&self, from: NodeId, knows_newer_data: bool) {
         let mut responses = self.responses.lock();
         responses.from.insert(from);
         responses.witness = responses.witness.or(knows_newer_data.then_some(from));
     }
 
     /// A peer that has shown the data to be stale.
-    pub fn witness(&self) -> Option<NodeId> {
+    pub(crate) fn witness(&self) -> Option<NodeId> {
         self.responses.lock().witness
     }
 
     /// Whether the peer has yet to respond.
-    pub fn lacks(&self, peer: NodeId) -> bool {
+    pub(crate) fn lacks(&self, peer: NodeId) -> bool {
         !self.responses.lock().from.contains(&peer)
     }
 
     /// Whether a member that may be reachable has yet to respond.
-    pub fn is_waiting(&self, transport: &Transport) -> bool {
+    pub(crate) fn is_waiting(&self, transport: &Transport) -> bool {
         let responses = self.responses.lock();
         !self.is_over()
             && self
@@ -102,7 +102,7 @@ impl DataCheck {
     }
 
     /// Returns whether that is a change.
-    pub fn set_diverged(&self, peer: NodeId, has_diverged: bool) -> bool {
+    pub(crate) fn set_diverged(&self, peer: NodeId, has_diverged: bool) -> bool {
         let mut diverged = self.diverged.lock();
         if has_diverged {
             diverged.insert(peer)
@@ -111,12 +111,17 @@ impl DataCheck {
         }
     }
 
-    pub fn has_diverged(&self, peer: NodeId) -> bool {
+    pub(crate) fn has_diverged(&self, peer: NodeId) -> bool {
         self.diverged.lock().contains(&peer)
     }
 
     /// Whether a call from or to `peer` must be refused for now.
-    pub fn blocks(&self, transport: &Transport, peer: NodeId, is_for_election: bool) -> bool {
+    pub(crate) fn blocks(
+        &self,
+        transport: &Transport,
+        peer: NodeId,
+        is_for_election: bool,
+    ) -> bool {
         if self.is_over() {
             return self.has_diverged(peer);
         }

@@ -27,7 +27,7 @@ const LAG_ENTRIES_MAX: u64 = 100;
 /// link seems to have recovered.
 const CONGESTED_HOLD: Duration = Duration::from_secs(600);
 
-pub async fn run(node: Arc<ClusterState>) {
+pub(crate) async fn run(node: Arc<ClusterState>) {
     let mut calm_since: Option<Instant> = None;
     loop {
         tokio::time::sleep(INTERVAL).await;

@@ -89,7 +89,7 @@ fn stalled_shards(node: &ClusterState, leader: NodeId) -> impl Iterator<Item = &
 
 /// Handles a peer's request to hand over a group, because its link to the leader is congested. The
 /// successor passes a copy on, since the request itself may wait on that link.
-pub fn on_request(node: &Arc<ClusterState>, group: u16, to: NodeId) {
+pub(crate) fn on_request(node: &Arc<ClusterState>, group: u16, to: NodeId) {
     let Some(view) = node
         .groups
         .get(usize::from(group))

@@ -31,7 +31,7 @@ const LEADERLESS_ELECTIONS: u64 = 3;
 const ANNOUNCE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Keeps this node from leading while it drains or stops. Runs until the node stops.
-pub async fn run(node: Arc<ClusterState>) {
+pub(crate) async fn run(node: Arc<ClusterState>) {
     let mut announced_ms = None;
     let mut asked = vec![None; node.groups.len()];
     loop {
@@ -62,7 +62,7 @@ pub async fn run(node: Arc<ClusterState>) {
 }
 
 /// Records whether a peer is draining.
-pub fn on_message(node: &ClusterState, from: NodeId, draining: bool) {
+pub(crate) fn on_message(node: &ClusterState, from: NodeId, draining: bool) {
     let incarnation = node.meta.member(from).map(|member| member.incarnation);
     let mut peers = node.draining_peers.lock();
     if draining {
@@ -73,7 +73,7 @@ pub fn on_message(node: &ClusterState, from: NodeId, draining: bool) {
 }
 
 /// Whether a member, which may be this node, is draining or stopping.
-pub fn is_draining(node: &ClusterState, member: NodeId) -> bool {
+pub(crate) fn is_draining(node: &ClusterState, member: NodeId) -> bool {
     if member == node.id {
         return node.is_draining_or_stopping();
     }
@@ -88,7 +88,7 @@ pub fn is_draining(node: &ClusterState, member: NodeId) -> bool {
 /// Waits until this node leads no group that another node could lead, and each new leader has
 /// committed an entry. Until then nothing else commits, so disconnected clients would only wait on
 /// other nodes.
-pub async fn hand_over(node: &ClusterState) {
+pub(crate) async fn hand_over(node: &ClusterState) {
     if node.transport.is_none() {
         return;
     }
@@ -162,7 +162,7 @@ fn is_able(node: &ClusterState, peer: NodeId) -> bool {
 }
 
 /// Whether a peer has not missed a ping.
-pub fn is_responsive(node: &ClusterState, peer: NodeId) -> bool {
+pub(crate) fn is_responsive(node: &ClusterState, peer: NodeId) -> bool {
     node.transport
         .as_ref()
         .and_then(|transport| transport.silent_ms(peer))
@@ -171,7 +171,7 @@ pub fn is_responsive(node: &ClusterState, peer: NodeId) -> bool {
 
 /// Skips draining peers. Otherwise nodes that all drain would pass leadership around forever. A
 /// silent or lagging peer is the last choice.
-pub fn successor(node: &ClusterState, group: &Group) -> Option<NodeId> {
+pub(crate) fn successor(node: &ClusterState, group: &Group) -> Option<NodeId> {
     group
         .successor(|peer| {
             is_able(node, peer) && is_responsive(node, peer) && !is_lagging(node, peer)
@@ -181,7 +181,7 @@ pub fn successor(node: &ClusterState, group: &Group) -> Option<NodeId> {
 
 /// Proposes the end of this node's incarnation, so that peers need not detect it. Returns when that
 /// is applied locally.
-pub async fn announce_shutdown(node: &ClusterState) {
+pub(crate) async fn announce_shutdown(node: &ClusterState) {
     let mut meta_changed = node.meta.watch();
     node.resign();
     loop {

@@ -28,7 +28,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Delay before the next voter in the order stands too.
 const STAGGER_MS: u64 = 75;
 
-pub async fn run(node: Arc<ClusterState>) {
+pub(crate) async fn run(node: Arc<ClusterState>) {
     let Some(transport) = &node.transport else {
         return;
     };

@@ -79,7 +79,7 @@ impl Attempts {
     }
 }
 
-pub async fn run(node: Arc<ClusterState>) {
+pub(crate) async fn run(node: Arc<ClusterState>) {
     let Some(transport) = &node.transport else {
         return;
     };
@@ -170,7 +170,7 @@ pub async fn run(node: Arc<ClusterState>) {
 }
 
 /// Whether a peer's process is gone, according to this node and a majority of the `meta` voters.
-pub fn is_gone(node: &ClusterState, peer: NodeId) -> bool {
+pub(crate) fn is_gone(node: &ClusterState, peer: NodeId) -> bool {
     let refused = |transport: &Arc<Transport>| {
         transport
             .peers()

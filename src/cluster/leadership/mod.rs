@@ -1,10 +1,10 @@
 //! Moves Raft leadership: balancing, congestion, drain, transfer on request, and fast and early
 //! election.
 
-pub mod balancer;
-pub mod congestion;
-pub mod drain;
-pub mod early_election;
-pub mod fast_election;
+pub(crate) mod balancer;
+pub(crate) mod congestion;
+pub(crate) mod drain;
+pub(crate) mod early_election;
+pub(crate) mod fast_election;
 mod successor;
-pub mod transfer;
+pub(crate) mod transfer;

@@ -16,13 +16,13 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Whether a member, which may be this node, lags or has a slow disk.
-pub fn is_lagging(node: &ClusterState, member: NodeId) -> bool {
+pub(crate) fn is_lagging(node: &ClusterState, member: NodeId) -> bool {
     node.visibility.read(|tracker| tracker.is_lagging(member))
 }
 
 /// Whether a peer flushes a new entry of a group that this node leads. An idle disk shows no stall,
 /// so this appends one.
-pub async fn flushes(node: &ClusterState, group: &Group, peer: NodeId) -> bool {
+pub(crate) async fn flushes(node: &ClusterState, group: &Group, peer: NodeId) -> bool {
     let term = group.view().term;
     let index = group.last_index() + 1;
     let matched = || Some(group.metrics().replication?.get(&peer).copied()??.index());

@@ -24,7 +24,7 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Transfers the named group, or all groups that this node leads, to `to` or to the most up-to-date
 /// voter. Returns a description of the new leaders, or of the obstacle.
-pub async fn transfer(
+pub(crate) async fn transfer(
     node: &Arc<ClusterState>,
     to: Option<&str>,
     group: Option<&str>,
@@ -287,7 +287,7 @@ fn ask(node: &ClusterState, leader: NodeId, group: &Group, to: Option<NodeId>) {
 }
 
 /// Handles a transfer request that a peer forwarded.
-pub fn on_request(node: &Arc<ClusterState>, group: u16, to: Option<NodeId>) {
+pub(crate) fn on_request(node: &Arc<ClusterState>, group: u16, to: Option<NodeId>) {
     let Some(group) = node
         .groups
         .get(usize::from(group))

@@ -28,7 +28,7 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 const PROBES_MAX: usize = 32;
 
 /// Connects to the seed service while this node has no cluster or lacks a direct link to a member.
-pub async fn probe_seed_service(node: Arc<ClusterState>) {
+pub(crate) async fn probe_seed_service(node: Arc<ClusterState>) {
     let Some((transport, service)) = node
         .transport
         .as_ref()
@@ -62,7 +62,7 @@ pub async fn probe_seed_service(node: Arc<ClusterState>) {
 }
 
 /// Sends the addresses to each peer when its link comes up, and when they change.
-pub async fn run(node: Arc<ClusterState>) {
+pub(crate) async fn run(node: Arc<ClusterState>) {
     let Some(transport) = &node.transport else {
         return;
     };
@@ -91,7 +91,7 @@ pub async fn run(node: Arc<ClusterState>) {
 }
 
 /// Handles `Control::Addresses`.
-pub fn on_message(node: &ClusterState, addresses: &[PeerAddress]) {
+pub(crate) fn on_message(node: &ClusterState, addresses: &[PeerAddress]) {
     if let Some(transport) = &node.transport {
         addresses
             .iter()

@@ -60,7 +60,7 @@ const ZONES_WAIT: Duration = Duration::from_secs(2);
 const JOIN_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Runs until the node belongs to a cluster.
-pub async fn run(node: Arc<ClusterState>) {
+pub(crate) async fn run(node: Arc<ClusterState>) {
     if let Err(error) = bootstrap_or_join(&node).await {
         tracing::error!(%error, "cluster bootstrap failed");
     }
@@ -249,7 +249,10 @@ async fn collect_votes(
 
 /// Stores a bootstrap vote, unless this node has already voted. Returns the node that holds the
 /// vote.
-pub async fn cast_vote(node: &ClusterState, bootstrap_node: &str) -> Result<String, ClusterError> {
+pub(crate) async fn cast_vote(
+    node: &ClusterState,
+    bootstrap_node: &str,
+) -> Result<String, ClusterError> {
     if let Some(promised) = node.storage.identity().promised_to {
         return Ok(promised);
     }
@@ -265,7 +268,7 @@ pub async fn cast_vote(node: &ClusterState, bootstrap_node: &str) -> Result<Stri
 
 /// How this node learned of a peer's cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Source {
+pub(crate) enum Source {
     /// From the handshake, which does not say whether the peer bootstrapped it.
     Hello,
     /// The peer reports that it is a member.
@@ -308,7 +311,7 @@ fn step(bootstrap_node: BootstrapNode, asked: Duration) -> Step {
 }
 
 /// Adopts a peer's cluster, if this node has none.
-pub async fn on_cluster_seen(
+pub(crate) async fn on_cluster_seen(
     node: &ClusterState,
     from: NodeId,
     id: &str,
@@ -348,7 +351,7 @@ pub async fn on_cluster_seen(
 }
 
 /// Whether this node bootstrapped its cluster. A vote for itself is kept only in that case.
-pub fn bootstrapped_itself(node: &ClusterState) -> bool {
+pub(crate) fn bootstrapped_itself(node: &ClusterState) -> bool {
     let identity = node.storage.identity();
     identity.cluster_id.is_some()
         && identity.promised_to.as_deref() == Some(node.settings.node_name.as_str())

@@ -28,7 +28,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const STOP_WAIT: Duration = Duration::from_secs(5);
 
 /// Every node measures how long members are dead, so a change of leader does not restart the wait.
-pub async fn run(node: Arc<ClusterState>) {
+pub(crate) async fn run(node: Arc<ClusterState>) {
     let Some(after) = node.policy.demote_dead_voters_after else {
         return;
     };
@@ -66,7 +66,7 @@ pub async fn run(node: Arc<ClusterState>) {
 }
 
 /// Waits until the leaders have demoted the dead voters that make this node indispensable.
-pub async fn wait_before_stop(node: &ClusterState) {
+pub(crate) async fn wait_before_stop(node: &ClusterState) {
     if node.policy.demote_dead_voters_after.is_none() {
         return;
     }

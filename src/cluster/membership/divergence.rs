@@ -20,7 +20,7 @@ use crate::state::ClusterState;
 use crate::storage::Storage;
 
 /// The stored histories, by group. Call it before any group starts.
-pub async fn load(storage: &Arc<Storage>) -> Result<Vec<History>, ClusterError> {
+pub(crate) async fn load(storage: &Arc<Storage>) -> Result<Vec<History>, ClusterError> {
     let storage = Arc::clone(storage);
     let failed = |error: std::io::Error| {
         ClusterError::Raft(format!("cannot load the groups' histories: {error}"))
@@ -46,7 +46,7 @@ pub async fn load(storage: &Arc<Storage>) -> Result<Vec<History>, ClusterError> 
 }
 
 /// Sends and stores the histories whenever they have new samples.
-pub async fn run(node: Arc<ClusterState>) {
+pub(crate) async fn run(node: Arc<ClusterState>) {
     let Some(transport) = &node.transport else {
         return;
     };
@@ -69,14 +69,14 @@ pub async fn run(node: Arc<ClusterState>) {
     }
 }
 
-pub fn report(node: &ClusterState, peer: NodeId) {
+pub(crate) fn report(node: &ClusterState, peer: NodeId) {
     if let Some(transport) = &node.transport {
         transport.send_urgent_control(peer, Control::Histories(node.histories()));
     }
 }
 
 /// Handles `Control::Histories`.
-pub fn on_report(node: &ClusterState, from: NodeId, histories: &[History]) {
+pub(crate) fn on_report(node: &ClusterState, from: NodeId, histories: &[History]) {
     let diverged = node
         .histories()
         .iter()

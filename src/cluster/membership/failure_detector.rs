@@ -27,7 +27,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Delay before a death that was not applied is proposed again.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-pub async fn run(node: Arc<ClusterState>) {
+pub(crate) async fn run(node: Arc<ClusterState>) {
     // The term in which this node leads, and when it started to.
     let mut led: Option<(u64, u64)> = None;
     let mut declared: BTreeMap<(NodeId, Incarnation), Instant> = BTreeMap::new();

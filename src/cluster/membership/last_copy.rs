@@ -23,7 +23,7 @@ const STEP_BYTES: u64 = 256 * 1024;
 const RETRY_MS: u64 = 30_000;
 
 /// Tells the leaders that the next join request comes from replicas that still have their data.
-pub fn announce_quarantine(node: &ClusterState, transport: &Transport) {
+pub(crate) fn announce_quarantine(node: &ClusterState, transport: &Transport) {
     if node.storage.quarantined().is_some() && node.storage.restart_reason().is_none() {
         let groups = node.groups.iter().filter(|group| group.is_quarantined);
         transport.broadcast_control(&Control::Damaged {
@@ -34,7 +34,12 @@ pub fn announce_quarantine(node: &ClusterState, transport: &Transport) {
 
 /// Whether this leader can do without the data of a peer that asks to join as an empty replica.
 /// Starts to find that out if necessary.
-pub fn can_do_without(node: &Arc<ClusterState>, group: &Group, peer: NodeId, process: u64) -> bool {
+pub(crate) fn can_do_without(
+    node: &Arc<ClusterState>,
+    group: &Group,
+    peer: NodeId,
+    process: u64,
+) -> bool {
     let now_ms = monotonic_ms();
     let store = group.applied_state().store();
     let group = group.index;

@@ -82,7 +82,7 @@ fn check(node: &ClusterState) -> Result<(), LeaveError> {
 }
 
 /// Like `check`, but waits out the gap between two leaders.
-pub async fn wait_check(node: &ClusterState) -> Result<(), LeaveError> {
+pub(crate) async fn wait_check(node: &ClusterState) -> Result<(), LeaveError> {
     let until = Instant::now() + LEADER_WAIT;
     loop {
         match check(node) {
@@ -141,7 +141,10 @@ fn check_group(node: &ClusterState, group: &Group) -> Result<(), LeaveError> {
 
 /// Leaves the cluster. The node must have no clients. Resolves when it is removed and its data
 /// directory is marked.
-pub async fn leave(node: &Arc<ClusterState>, report: impl Fn(String)) -> Result<(), LeaveError> {
+pub(crate) async fn leave(
+    node: &Arc<ClusterState>,
+    report: impl Fn(String),
+) -> Result<(), LeaveError> {
     wait_check(node).await?;
     let removed = depart(node, &report).await;
     if let Err(error) = removed {

@@ -21,7 +21,7 @@ const STORE_WAIT: Duration = Duration::from_millis(500);
 /// The range of the random step in `successor`. The wall clock passes it in under five hours.
 const STEP_MAX: u64 = 1 << 24;
 
-pub async fn run(node: Arc<ClusterState>) {
+pub(crate) async fn run(node: Arc<ClusterState>) {
     let mut meta_changed = node.meta.watch();
     // When this node's clients last had no other node to move to.
     let mut alone_ms = 0;

@@ -28,7 +28,7 @@ const OUTAGE_MS: u64 = 5_000;
 const STOP_REQUESTS_SINCE: u16 = 10;
 
 /// Resolves when this node may stop.
-pub async fn wait(node: &ClusterState) {
+pub(crate) async fn wait(node: &ClusterState) {
     let Some((limit, transport)) = node.policy.majority_wait.zip(node.transport.as_deref()) else {
         return;
     };

@@ -34,23 +34,23 @@
 //! accept the loss (`Cluster::accept_loss`). With in-memory persistence, restarting a majority is
 //! an accepted loss, and replicas vote after `VOTELESS_MS_MAX`.
 
-pub mod addresses;
-pub mod bootstrap;
-pub mod dead_voters;
-pub mod divergence;
-pub mod failure_detector;
+pub(crate) mod addresses;
+pub(crate) mod bootstrap;
+pub(crate) mod dead_voters;
+pub(crate) mod divergence;
+pub(crate) mod failure_detector;
 mod last_copy;
 mod lasting_warning;
-pub mod leave;
-pub mod liveness;
-pub mod majority_wait;
-pub mod node_info;
-pub mod refill;
-pub mod removal;
-pub mod stale_data;
-pub mod versions;
-pub mod voters;
-pub mod zones;
+pub(crate) mod leave;
+pub(crate) mod liveness;
+pub(crate) mod majority_wait;
+pub(crate) mod node_info;
+pub(crate) mod refill;
+pub(crate) mod removal;
+pub(crate) mod stale_data;
+pub(crate) mod versions;
+pub(crate) mod voters;
+pub(crate) mod zones;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -88,13 +88,13 @@ const FORGOTTEN_MS: u64 = 2_000;
 const VOTELESS_MS_MAX: u64 = 30_000;
 
 /// The groups in which a joining process has an empty replica and so no vote.
-pub struct Empty {
+pub(crate) struct Empty {
     pub process: u64,
     pub groups: Vec<u16>,
 }
 
 /// Keeps this node a member of all groups and its incarnation known to `meta`.
-pub async fn keep_member(node: Arc<ClusterState>) {
+pub(crate) async fn keep_member(node: Arc<ClusterState>) {
     let mut cluster_id = node.watch_cluster_id();
     if cluster_id.wait_for(Option::is_some).await.is_err() {
         return;
@@ -158,7 +158,7 @@ async fn wait_for_replicas(node: &ClusterState) {
     }
 }
 
-pub async fn on_cluster_message(
+pub(crate) async fn on_cluster_message(
     node: &ClusterState,
     from: NodeId,
     id: &str,
@@ -175,7 +175,7 @@ pub async fn on_cluster_message(
     }
 }
 
-pub async fn answer_vote_request(node: &ClusterState, from: NodeId, bootstrap_node: &str) {
+pub(crate) async fn answer_vote_request(node: &ClusterState, from: NodeId, bootstrap_node: &str) {
     if node_id(bootstrap_node) != from {
         return;
     }
@@ -262,7 +262,7 @@ fn ask_to_join(node: &ClusterState) {
 }
 
 /// This node's join request.
-pub fn join(node: &ClusterState, transport: &Transport) -> Control {
+pub(crate) fn join(node: &ClusterState, transport: &Transport) -> Control {
     let empty = node.groups.iter().filter(|group| !group.may_vote());
     Control::JoinEmpty {
         name: node.settings.node_name.clone(),
@@ -394,7 +394,7 @@ async fn store_other_members(node: &ClusterState) {
 }
 
 /// Handles `Control::Counted`, if it comes from the leader and is meant for this process.
-pub fn counted(node: &ClusterState, from: NodeId, group: u16, index: u64, process: u64) {
+pub(crate) fn counted(node: &ClusterState, from: NodeId, group: u16, index: u64, process: u64) {
     let meant = node
         .transport
         .as_ref()
@@ -412,7 +412,7 @@ pub fn counted(node: &ClusterState, from: NodeId, group: u16, index: u64, proces
 }
 
 /// Sends an empty peer this node's leader ids and voters for these groups.
-pub fn send_terms(node: &ClusterState, to: NodeId, process: u64, groups: &[u16]) {
+pub(crate) fn send_terms(node: &ClusterState, to: NodeId, process: u64, groups: &[u16]) {
     let term_report = |index: &u16| {
         let term_report = node.groups.get(usize::from(*index))?.term_report()?;
         Some((*index, term_report.leader, term_report.voters))
@@ -423,7 +423,7 @@ pub fn send_terms(node: &ClusterState, to: NodeId, process: u64, groups: &[u16])
     }
 }
 
-pub fn record_terms(
+pub(crate) fn record_terms(
     node: &ClusterState,
     from: NodeId,
     process: u64,
@@ -446,7 +446,7 @@ pub fn record_terms(
 }
 
 /// Makes a peer a member of the groups this node leads.
-pub fn admit(node: &Arc<ClusterState>, from: NodeId, peer: PeerNode, empty: Option<Empty>) {
+pub(crate) fn admit(node: &Arc<ClusterState>, from: NodeId, peer: PeerNode, empty: Option<Empty>) {
     if node_id(&peer.name) != from {
         return;
     }

@@ -22,7 +22,7 @@ const BYTES_MAX: usize = 64 * 1024;
 
 /// Sends this node's info to each peer when its link comes up, when the info changes, and
 /// periodically.
-pub async fn run(node: Arc<ClusterState>) {
+pub(crate) async fn run(node: Arc<ClusterState>) {
     let Some(transport) = &node.transport else {
         return;
     };
@@ -53,7 +53,7 @@ pub async fn run(node: Arc<ClusterState>) {
 }
 
 /// Sends this node's info to all connected peers at once.
-pub fn broadcast(node: &ClusterState) {
+pub(crate) fn broadcast(node: &ClusterState) {
     if let Some(transport) = &node.transport
         && let Ok(text) = serde_json::to_string(&NodeInfo::of(node))
     {
@@ -62,7 +62,7 @@ pub fn broadcast(node: &ClusterState) {
 }
 
 /// Stores a peer's info. Logs differing settings if they have changed.
-pub fn on_message(node: &ClusterState, from: NodeId, text: &str) {
+pub(crate) fn on_message(node: &ClusterState, from: NodeId, text: &str) {
     if text.len() > BYTES_MAX {
         // Logins wait until each peer has an entry.
         node.operator.peer_info.lock().entry(from).or_default();
@@ -92,7 +92,11 @@ pub fn on_message(node: &ClusterState, from: NodeId, text: &str) {
 }
 
 /// Whether another member has sent one of these settings with a value that passes `check`.
-pub fn any_peer_setting(node: &ClusterState, names: &[&str], check: impl Fn(&str) -> bool) -> bool {
+pub(crate) fn any_peer_setting(
+    node: &ClusterState,
+    names: &[&str],
+    check: impl Fn(&str) -> bool,
+) -> bool {
     let passes = |(name, value): &(String, String)| names.contains(&name.as_str()) && check(value);
     let peer_info = node.operator.peer_info.lock();
     peer_info
@@ -101,7 +105,7 @@ pub fn any_peer_setting(node: &ClusterState, names: &[&str], check: impl Fn(&str
 }
 
 /// Whether the info of all reachable members has arrived.
-pub fn has_all(node: &ClusterState) -> bool {
+pub(crate) fn has_all(node: &ClusterState) -> bool {
     if node.transport.is_none() {
         return true;
     }
@@ -121,7 +125,7 @@ pub fn has_all(node: &ClusterState) -> bool {
 
 /// Warnings for operators: damaged data, dead members, an unfinished upgrade, too few zones,
 /// settings that differ between members, refused reloads, delayed stops, and unencrypted links.
-pub fn warnings(node: &ClusterState) -> Vec<String> {
+pub(crate) fn warnings(node: &ClusterState) -> Vec<String> {
     let own = NodeInfo::of(node);
     let of_zones = zones::warning(node);
     let peer_info = node.operator.peer_info.lock();

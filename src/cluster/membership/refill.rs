@@ -30,7 +30,7 @@ use crate::transport::Transport;
 const CLAIMS_MIN: u32 = 3;
 
 /// Runs until the node has to restart.
-pub async fn run(node: Arc<ClusterState>) {
+pub(crate) async fn run(node: Arc<ClusterState>) {
     let Some(transport) = &node.transport else {
         return;
     };
@@ -151,7 +151,7 @@ async fn take_turn(node: &ClusterState, transport: &Transport) {
 }
 
 /// A warning for operators, if this node has damaged data.
-pub fn warning(node: &ClusterState) -> Option<String> {
+pub(crate) fn warning(node: &ClusterState) -> Option<String> {
     let damage = node
         .storage
         .quarantined()

@@ -35,7 +35,7 @@ pub enum RemoveError {
 
 /// Removes a stopped node from all groups, then from the member list in `meta`. A repeated call
 /// resumes the removal. It needs a majority of the other nodes, so it never costs the quorum.
-pub async fn remove(
+pub(crate) async fn remove(
     node: &Arc<ClusterState>,
     id: NodeId,
     report: impl Fn(String),
@@ -123,7 +123,7 @@ fn obstacle(node: &ClusterState, id: NodeId) -> String {
 }
 
 /// Removes a node from the groups this node leads, unless it is alive.
-pub fn remove_from_led(node: &Arc<ClusterState>, id: NodeId) {
+pub(crate) fn remove_from_led(node: &Arc<ClusterState>, id: NodeId) {
     match node.meta.member(id) {
         Some(member) if member.alive => return,
         None if node.is_connected_to(id) => return,
@@ -165,7 +165,7 @@ async fn remove_from(group: &Group, id: NodeId, name: &str) -> Result<(), String
 }
 
 /// Runs a removal that a peer requested, and sends it the result.
-pub fn on_request(node: &Arc<ClusterState>, from: NodeId, id: NodeId) {
+pub(crate) fn on_request(node: &Arc<ClusterState>, from: NodeId, id: NodeId) {
     if node.operator.removals.lock().insert(id, ()).is_some() {
         return;
     }

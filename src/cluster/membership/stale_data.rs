@@ -24,7 +24,7 @@ const ASK_INTERVAL: Duration = Duration::from_millis(25);
 const REPORT_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Asks the peers until the check is over, and then reports each new version of the data.
-pub async fn run(node: Arc<ClusterState>) {
+pub(crate) async fn run(node: Arc<ClusterState>) {
     let Some(transport) = &node.transport else {
         return;
     };
@@ -59,7 +59,7 @@ pub async fn run(node: Arc<ClusterState>) {
 }
 
 /// Asks a peer what it knows of this node's data, unless it has responded.
-pub fn ask(node: &ClusterState, peer: NodeId) {
+pub(crate) fn ask(node: &ClusterState, peer: NodeId) {
     let Some(transport) = node
         .transport
         .as_ref()
@@ -77,14 +77,14 @@ pub fn ask(node: &ClusterState, peer: NodeId) {
     }
 }
 
-pub fn on_version(node: &ClusterState, from: NodeId, version: DataVersion) {
+pub(crate) fn on_version(node: &ClusterState, from: NodeId, version: DataVersion) {
     let members = node.raft_members();
     let mut known = node.peer_data.lock();
     known.insert(from, version);
     known.retain(|peer, _| members.contains_key(peer));
 }
 
-pub fn on_request(node: &ClusterState, from: NodeId, process: u64) {
+pub(crate) fn on_request(node: &ClusterState, from: NodeId, process: u64) {
     let Some(transport) = &node.transport else {
         return;
     };
@@ -112,7 +112,7 @@ pub fn on_request(node: &ClusterState, from: NodeId, process: u64) {
     );
 }
 
-pub async fn on_response(
+pub(crate) async fn on_response(
     node: &ClusterState,
     from: NodeId,
     process: u64,
@@ -146,7 +146,7 @@ pub async fn on_response(
 
 /// Whether `conclude` can end the check: the data is stale, or the node has caught up and no
 /// response is due.
-pub fn is_decided(node: &ClusterState) -> bool {
+pub(crate) fn is_decided(node: &ClusterState) -> bool {
     let is_waiting = node
         .transport
         .as_ref()
@@ -156,7 +156,7 @@ pub fn is_decided(node: &ClusterState) -> bool {
 }
 
 /// Stores the result of the check, once there is one.
-pub async fn conclude(node: &ClusterState) {
+pub(crate) async fn conclude(node: &ClusterState) {
     if !is_decided(node) {
         return;
     }

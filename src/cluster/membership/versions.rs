@@ -43,7 +43,7 @@ const _: () = assert!(
     "name the release of the new version in storage/directory/required_release.rs"
 );
 
-pub async fn run(node: Arc<ClusterState>) {
+pub(crate) async fn run(node: Arc<ClusterState>) {
     futures_util::future::join(
         record_required_release(&node),
         raise_when_due(Arc::clone(&node)),
@@ -86,8 +86,7 @@ async fn raise_when_due(node: Arc<ClusterState>) {
             transport.set_versions(current, node.settings.protocol.max);
         }
         let is_new = || node.is_initial_member.load(Ordering::Relaxed);
-        let at_once = is_new() || node.raises_early.load(Ordering::Acquire);
-        let wait = if at_once {
+        let wait = if is_new() {
             0
         } else {
             node.settings.protocol.raise_after_ms

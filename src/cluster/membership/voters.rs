@@ -23,7 +23,7 @@ use crate::state::queries::voters;
 use super::{CHANGE_TIMEOUT, POLL_INTERVAL, zones};
 
 /// Demotes the surplus voters of the groups that this node leads.
-pub async fn run(node: Arc<ClusterState>) {
+pub(crate) async fn run(node: Arc<ClusterState>) {
     loop {
         sleep_aligned(POLL_INTERVAL).await;
         for group in node.groups.iter().filter(|group| group.view().leads) {
@@ -42,7 +42,7 @@ pub async fn run(node: Arc<ClusterState>) {
 
 /// Whether `id`, which is known to be alive, is a learner that should vote. A vacancy is filled at
 /// once, but a move waits until the zones are recorded.
-pub fn is_to_be_promoted(node: &ClusterState, group: &Group, id: NodeId) -> bool {
+pub(crate) fn is_to_be_promoted(node: &ClusterState, group: &Group, id: NodeId) -> bool {
     let voters = voters(group);
     !voters.contains(&id)
         && placement(group.index, &candidates(node, group, id)).contains(&id)
@@ -50,7 +50,7 @@ pub fn is_to_be_promoted(node: &ClusterState, group: &Group, id: NodeId) -> bool
 }
 
 /// Makes a voter a learner. Returns false if that failed or another change is in progress.
-pub async fn demote(group: &Group, id: NodeId) -> bool {
+pub(crate) async fn demote(group: &Group, id: NodeId) -> bool {
     let Some(_change) = group.begin_change().filter(|_| !group.is_joint()) else {
         return false;
     };

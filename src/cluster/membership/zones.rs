@@ -17,7 +17,7 @@ use crate::state::queries::write_meta;
 use super::POLL_INTERVAL;
 use super::lasting_warning::LastingWarning;
 
-pub async fn run(node: Arc<ClusterState>) {
+pub(crate) async fn run(node: Arc<ClusterState>) {
     let mut lasting = LastingWarning::default();
     loop {
         sleep_aligned(POLL_INTERVAL).await;
@@ -34,12 +34,12 @@ pub async fn run(node: Arc<ClusterState>) {
 }
 
 /// What a node says about its zone.
-pub struct Reported {
+pub(crate) struct Reported {
     zone: Option<String>,
 }
 
 /// The report of this node, or of a connected peer that has sent its info.
-pub fn reported(node: &ClusterState, id: NodeId) -> Option<Reported> {
+pub(crate) fn reported(node: &ClusterState, id: NodeId) -> Option<Reported> {
     if id == node.id {
         return Some(Reported {
             zone: node.policy.zone.clone(),
@@ -51,7 +51,7 @@ pub fn reported(node: &ClusterState, id: NodeId) -> Option<Reported> {
 
 /// The zones of these nodes, as they report them or else as `meta` has recorded them. A node that
 /// was lost before its zone was recorded has the zone that it reported last.
-pub fn known(node: &ClusterState, ids: impl Iterator<Item = NodeId>) -> Zones {
+pub(crate) fn known(node: &ClusterState, ids: impl Iterator<Item = NodeId>) -> Zones {
     let mut recorded = node.meta.zones();
     ids.filter_map(|id| {
         let last_reported = || node.operator.peer_info.lock().get(&id)?.zone.clone();
@@ -66,7 +66,7 @@ pub fn known(node: &ClusterState, ids: impl Iterator<Item = NodeId>) -> Zones {
 
 /// Whether `meta` has the zone of every connected member. A member whose zone is still missing
 /// would count as a zone of its own, and cause needless moves.
-pub fn are_recorded(node: &ClusterState) -> bool {
+pub(crate) fn are_recorded(node: &ClusterState) -> bool {
     let recorded = node.meta.zones();
     let mut connected = node
         .raft_members()
@@ -90,7 +90,7 @@ fn unrecorded(node: &ClusterState) -> Vec<(NodeId, Option<String>)> {
 }
 
 /// A warning for operators if the cluster has zones and would not survive the loss of each.
-pub fn warning(node: &ClusterState) -> Option<String> {
+pub(crate) fn warning(node: &ClusterState) -> Option<String> {
     let members: BTreeSet<NodeId> = node.meta.members().into_iter().map(|(id, _)| id).collect();
     let zones = known(node, members.iter().copied());
     if zones.is_empty() || members.len() == 1 {

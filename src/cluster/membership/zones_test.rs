@@ -53,7 +53,7 @@ fn the_encodings_of_zones_are_pinned() {
 async fn start(plan: &Plan, node: usize, zone: Option<&str>) -> TestNode {
     let storage = Arc::new(plan.open(node).await.unwrap());
     let hooks = Arc::new(Recorder::default());
-    let cluster = Cluster::start_in_zone(
+    let cluster = Cluster::start(
         plan.settings(node),
         zone.map(str::to_owned),
         storage,

@@ -17,12 +17,12 @@ thread_local! {
 }
 
 /// Encodes a value after the version byte.
-pub fn encode<T: Serialize>(value: &T) -> io::Result<Vec<u8>> {
+pub(crate) fn encode<T: Serialize>(value: &T) -> io::Result<Vec<u8>> {
     encode_behind(0, value)
 }
 
 /// Like `encode`, with a prefix of `front_bytes` zeros for the caller to fill in.
-pub fn encode_behind<T: Serialize>(front_bytes: usize, value: &T) -> io::Result<Vec<u8>> {
+pub(crate) fn encode_behind<T: Serialize>(front_bytes: usize, value: &T) -> io::Result<Vec<u8>> {
     // A growing vector is copied many times and keeps up to twice the capacity, so the thread
     // reuses one.
     let mut bytes = SCRATCH.take();
@@ -46,17 +46,17 @@ const DECODED_BYTES_MAX: usize = 256 * 1024 * 1024;
 const SMALL_BYTES_MAX: usize = 64 * 1024;
 
 /// Decodes a value; refuses a newer version, a damaged encoding and trailing bytes.
-pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> io::Result<T> {
+pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> io::Result<T> {
     decode_within::<T, DECODED_BYTES_MAX>(bytes)
 }
 
 /// Decodes a small value from an unauthenticated peer.
-pub fn decode_small<T: DeserializeOwned>(bytes: &[u8]) -> io::Result<T> {
+pub(crate) fn decode_small<T: DeserializeOwned>(bytes: &[u8]) -> io::Result<T> {
     decode_within::<T, SMALL_BYTES_MAX>(bytes)
 }
 
 /// Decodes the first fields of a value.
-pub fn decode_prefix<T: DeserializeOwned>(bytes: &[u8]) -> io::Result<T> {
+pub(crate) fn decode_prefix<T: DeserializeOwned>(bytes: &[u8]) -> io::Result<T> {
     decode_start::<T, DECODED_BYTES_MAX>(bytes).map(|(value, _)| value)
 }
 

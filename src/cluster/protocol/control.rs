@@ -16,7 +16,7 @@ use super::lease::{LeaseReply, LeaseRequest};
 /// A control message. The sender repeats it until it sees the effect, so there are no
 /// acknowledgements.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Control {
+pub(crate) enum Control {
     /// Commands for the leader of `meta`.
     Meta(Vec<MetaCommand>),
     /// The sender asks to join all groups. Each leader adds it to the groups it leads.
@@ -121,7 +121,7 @@ pub enum Control {
 
 /// A node, and an address at which it has passed the handshake.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PeerAddress {
+pub(crate) struct PeerAddress {
     pub name: String,
     /// The `host:port` that it advertises.
     pub advertised: String,
@@ -131,24 +131,24 @@ pub struct PeerAddress {
 /// Identifies one leadership. A term can have several leaders, elected in the order of their node
 /// ids, so a term alone does not tell which leader is newer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
-pub struct LeaderId {
+pub(crate) struct LeaderId {
     pub term: u64,
     pub node: NodeId,
 }
 
 /// The last entry of each group, by group index. `None` for an empty log.
-pub type LogEnds = BTreeMap<u16, Option<LogEnd>>;
+pub(crate) type LogEnds = BTreeMap<u16, Option<LogEnd>>;
 
 /// The last entry of a log. A greater value is more up to date.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct LogEnd {
+pub(crate) struct LogEnd {
     pub term: u64,
     pub index: u64,
 }
 
 /// Messages about replica progress and serving leases.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Progress {
+pub(crate) enum Progress {
     /// The sender has applied the shard's log up to the index.
     Applied {
         shard: ShardId,

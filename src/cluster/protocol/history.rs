@@ -14,7 +14,7 @@ const SAMPLES_MAX: usize = 96;
 
 /// One committed entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Sample {
+pub(crate) struct Sample {
     pub index: u64,
     pub leader: LeaderId,
     /// The time of a shard's proposal. `None` for other entries, or if it is not known.
@@ -37,7 +37,7 @@ impl Sample {
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct History {
+pub(crate) struct History {
     /// Each leader's first entry, first proposal and last entry, as far as this replica saw them.
     samples: Vec<Sample>,
     last: Option<Sample>,
@@ -45,7 +45,7 @@ pub struct History {
 
 impl History {
     /// Notes an applied entry, or the last entry of a snapshot.
-    pub fn record(&mut self, entry: Sample) {
+    pub(crate) fn record(&mut self, entry: Sample) {
         let previous = self.last.replace(entry);
         match self.samples.last().copied() {
             Some(kept) if kept.leader != entry.leader => {
@@ -61,25 +61,25 @@ impl History {
     }
 
     /// Forgets the entries after `applied`.
-    pub fn truncate_after(&mut self, applied: Option<u64>) {
+    pub(crate) fn truncate_after(&mut self, applied: Option<u64>) {
         self.samples.retain(|sample| Some(sample.index) <= applied);
         self.last.take_if(|last| Some(last.index) > applied);
     }
 
     /// Puts the history of an earlier process before this one.
-    pub fn prepend(&mut self, earlier: Self) {
+    pub(crate) fn prepend(&mut self, earlier: Self) {
         for entry in std::mem::replace(self, earlier).entries() {
             self.record(*entry);
         }
     }
 
     /// Changes with each new sample, and not with each entry.
-    pub fn revision(&self) -> Option<u64> {
+    pub(crate) fn revision(&self) -> Option<u64> {
         self.samples.last().map(|sample| sample.index)
     }
 
     /// Whether each replica has provably applied an entry that the other lacks.
-    pub fn contradicts(&self, other: &Self) -> bool {
+    pub(crate) fn contradicts(&self, other: &Self) -> bool {
         self.entries()
             .any(|own| other.entries().any(|other| own.contradicts(other)))
     }

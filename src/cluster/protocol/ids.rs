@@ -10,10 +10,10 @@ pub fn node_id(name: &str) -> NodeId {
 }
 
 /// The index of the `meta` group. Shard `k` is group `1 + k`.
-pub const META_GROUP: u16 = 0;
+pub(crate) const META_GROUP: u16 = 0;
 
 /// `meta`, or the shard's number.
-pub fn group_name(index: u16) -> String {
+pub(crate) fn group_name(index: u16) -> String {
     index
         .checked_sub(1)
         .map_or_else(|| "meta".to_owned(), |shard| shard.to_string())

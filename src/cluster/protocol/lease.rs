@@ -5,11 +5,11 @@ use serde::{Deserialize, Serialize};
 use crate::replica::{Incarnation, NodeId};
 
 /// The term and index of the log entry that holds the voters of `meta`. A greater value is newer.
-pub type VotersId = (u64, u64);
+pub(crate) type VotersId = (u64, u64);
 
 /// Asks for a lease, and reports the sender's state. Every node sends it to every peer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LeaseRequest {
+pub(crate) struct LeaseRequest {
     pub incarnation: Incarnation,
     /// The sender's monotonic time, from which the lease counts.
     pub sent_ms: u64,
@@ -35,7 +35,7 @@ pub struct LeaseRequest {
 
 /// Whether an incarnation serves clients.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Phase {
+pub(crate) enum Phase {
     /// `meta` does not list it yet.
     Unregistered,
     /// Its earlier rounds have ended, and it will not serve before the receiver's incarnation
@@ -52,7 +52,7 @@ pub enum Phase {
 
 /// The reply to a `LeaseRequest`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LeaseReply {
+pub(crate) struct LeaseReply {
     /// The `incarnation` and `sent_ms` of the request.
     pub to: Incarnation,
     pub sent_ms: u64,
@@ -67,7 +67,7 @@ pub struct LeaseReply {
 
 /// The sender's acknowledgements wait for the receiver during this round of the receiver.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RoundAdmission {
+pub(crate) struct RoundAdmission {
     pub round: u64,
     /// Per shard, an index that covers everything that the sender acknowledged without the
     /// receiver.

@@ -1,12 +1,12 @@
 //! Messages between nodes, their encoding, ids and protocol versions.
 
-pub mod codec;
-pub mod control;
-pub mod history;
-pub mod ids;
-pub mod lease;
+pub(crate) mod codec;
+pub(crate) mod control;
+pub(crate) mod history;
+pub(crate) mod ids;
+pub(crate) mod lease;
 pub mod peer_message;
-pub mod version;
+pub(crate) mod version;
 
 #[cfg(test)]
 mod released_test;

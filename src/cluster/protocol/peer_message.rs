@@ -153,7 +153,7 @@ pub struct QueueReading {
 impl PeerMessage {
     /// Removes and returns a large payload, to be sent after the message. Returns no bytes if the
     /// payload is small.
-    pub fn take_payload(&mut self) -> Bytes {
+    pub(crate) fn take_payload(&mut self) -> Bytes {
         if let Self::Call { body, .. } | Self::Response { body, .. } = self {
             return if body.len() > INLINE_BYTES_MAX {
                 std::mem::take(body)
@@ -172,7 +172,7 @@ impl PeerMessage {
     }
 
     /// Restores the payload that `take_payload` removed.
-    pub fn set_payload(&mut self, payload: Bytes) {
+    pub(crate) fn set_payload(&mut self, payload: Bytes) {
         if let Self::Call { body, .. } | Self::Response { body, .. } = self {
             *body = payload;
         } else if let Some(message) = self.message_mut() {
@@ -191,7 +191,7 @@ impl PeerMessage {
     }
 
     /// The publisher of the carried message, whose order must be kept.
-    pub fn publisher(&self) -> Option<&ByteString> {
+    pub(crate) fn publisher(&self) -> Option<&ByteString> {
         match self {
             Self::Publish { message }
             | Self::Numbered { message, .. }

@@ -2,15 +2,15 @@
 
 /// The version of the previous release, and that of this one. `since` lists the features of each.
 /// At a release, raise the minimum and delete the checks that it makes true.
-pub const VERSION_MIN: u16 = 11;
-pub const VERSION_MAX: u16 = 12;
+pub(crate) const VERSION_MIN: u16 = 11;
+pub(crate) const VERSION_MAX: u16 = 12;
 
 /// From this version on, every link has TLS, and the proofs of the cluster secret cover its session.
 pub const ENCRYPTED_LINKS: u16 = 12;
 
 /// Whether this program works at a protocol version or a cluster version. Data of an older cluster
 /// version is only read and converted.
-pub fn is_supported(version: u16) -> bool {
+pub(crate) fn is_supported(version: u16) -> bool {
     version >= VERSION_MIN
 }
 

@@ -25,7 +25,7 @@ use super::type_config::{
 };
 
 /// A type of openraft that has a stable encoding.
-pub trait Encoded: Sized {
+pub(crate) trait Encoded: Sized {
     type Wire: Serialize + DeserializeOwned;
 
     fn to_wire(&self) -> Self::Wire;
@@ -33,20 +33,25 @@ pub trait Encoded: Sized {
 }
 
 /// Like `codec::encode`, for a type of openraft.
-pub fn encode<T: Encoded>(value: &T) -> io::Result<Vec<u8>> {
+pub(crate) fn encode<T: Encoded>(value: &T) -> io::Result<Vec<u8>> {
     codec::encode(&value.to_wire())
 }
 
 /// Like `codec::decode`, for a type of openraft.
-pub fn decode<T: Encoded>(bytes: &[u8]) -> io::Result<T> {
+pub(crate) fn decode<T: Encoded>(bytes: &[u8]) -> io::Result<T> {
     T::from_wire(codec::decode(bytes)?)
 }
 
-pub fn serialize<T: Encoded, S: Serializer>(value: &T, serializer: S) -> Result<S::Ok, S::Error> {
+pub(crate) fn serialize<T: Encoded, S: Serializer>(
+    value: &T,
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
     value.to_wire().serialize(serializer)
 }
 
-pub fn deserialize<'de, T: Encoded, D: Deserializer<'de>>(deserializer: D) -> Result<T, D::Error> {
+pub(crate) fn deserialize<'de, T: Encoded, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<T, D::Error> {
     T::from_wire(T::Wire::deserialize(deserializer)?).map_err(D::Error::custom)
 }
 
@@ -63,7 +68,7 @@ impl<T: Encoded> Encoded for Option<T> {
 }
 
 #[derive(Serialize, Deserialize)]
-pub struct WireVote {
+pub(crate) struct WireVote {
     term: u64,
     node: NodeId,
     committed: bool,
@@ -96,7 +101,7 @@ impl Encoded for Vote {
 }
 
 #[derive(Serialize, Deserialize)]
-pub struct WireLogId {
+pub(crate) struct WireLogId {
     term: u64,
     node: NodeId,
     index: u64,
@@ -122,7 +127,7 @@ impl Encoded for LogId {
 }
 
 #[derive(Serialize, Deserialize)]
-pub struct WireMembership {
+pub(crate) struct WireMembership {
     /// Two sets during joint consensus, and none before the group is initialised.
     voters: Vec<BTreeSet<NodeId>>,
     /// Voters and learners.
@@ -147,7 +152,7 @@ impl Encoded for Membership<NodeId, PeerNode> {
 }
 
 #[derive(Serialize, Deserialize)]
-pub struct WireStoredMembership {
+pub(crate) struct WireStoredMembership {
     log_id: Option<WireLogId>,
     membership: WireMembership,
 }
@@ -171,7 +176,7 @@ impl Encoded for StoredMembership {
 }
 
 #[derive(Serialize, Deserialize)]
-pub struct WireEntry {
+pub(crate) struct WireEntry {
     log_id: WireLogId,
     payload: WirePayload,
 }
@@ -198,7 +203,7 @@ enum WireKind {
 }
 
 /// Decodes an entry without its commands, as `type_config::header` returns it.
-pub fn decode_header(bytes: &[u8]) -> io::Result<Entry> {
+pub(crate) fn decode_header(bytes: &[u8]) -> io::Result<Entry> {
     let WireHeader { log_id, kind } = codec::decode_prefix(bytes)?;
     let payload = match kind {
         WireKind::Blank | WireKind::Normal => WirePayload::Blank,
@@ -238,7 +243,7 @@ impl Encoded for Entry {
 }
 
 #[derive(Serialize, Deserialize)]
-pub struct WireSnapshotMeta {
+pub(crate) struct WireSnapshotMeta {
     last_log_id: Option<WireLogId>,
     membership: WireStoredMembership,
     /// Always empty.
@@ -265,7 +270,7 @@ impl Encoded for SnapshotMeta {
 }
 
 #[derive(Serialize, Deserialize)]
-pub struct WireAppend {
+pub(crate) struct WireAppend {
     vote: WireVote,
     prev_log_id: Option<WireLogId>,
     entries: Vec<WireEntry>,
@@ -299,7 +304,7 @@ impl Encoded for AppendEntriesRequest<TypeConfig> {
 }
 
 #[derive(Serialize, Deserialize)]
-pub struct WireVoteResponse {
+pub(crate) struct WireVoteResponse {
     vote: WireVote,
     granted: bool,
     last_log_id: Option<WireLogId>,
@@ -326,7 +331,7 @@ impl Encoded for VoteResponse<TypeConfig> {
 }
 
 #[derive(Serialize, Deserialize)]
-pub struct WireTransfer {
+pub(crate) struct WireTransfer {
     from: WireVote,
     to: NodeId,
     last_log_id: Option<WireLogId>,
@@ -353,7 +358,7 @@ impl Encoded for TransferLeaderRequest<TypeConfig> {
 }
 
 #[derive(Serialize, Deserialize)]
-pub enum WireTransferError {
+pub(crate) enum WireTransferError {
     VoteChanged {
         expected: WireVote,
         actual: WireVote,

@@ -13,14 +13,14 @@ const CACHE_BYTES_MAX: usize = 512 * 1024;
 
 /// A contiguous run of entries up to the last of the log.
 #[derive(Default)]
-pub struct EntryCache {
+pub(crate) struct EntryCache {
     entries: VecDeque<(Entry, usize)>,
     bytes: usize,
 }
 
 impl EntryCache {
     /// Adds the entry that was appended to the log.
-    pub fn push(&mut self, entry: Entry, size_bytes: usize) {
+    pub(crate) fn push(&mut self, entry: Entry, size_bytes: usize) {
         if self
             .entries
             .back()
@@ -36,7 +36,7 @@ impl EntryCache {
     }
 
     /// Forgets entries with index >= `from`.
-    pub fn truncate_from(&mut self, from: u64) {
+    pub(crate) fn truncate_from(&mut self, from: u64) {
         while self
             .entries
             .back()
@@ -49,7 +49,7 @@ impl EntryCache {
     }
 
     /// Forgets entries with index <= `through`.
-    pub fn purge_through(&mut self, through: u64) {
+    pub(crate) fn purge_through(&mut self, through: u64) {
         while self
             .entries
             .front()
@@ -59,12 +59,12 @@ impl EntryCache {
         }
     }
 
-    pub fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.entries.clear();
         self.bytes = 0;
     }
 
-    pub fn entry(&self, index: u64) -> Option<&Entry> {
+    pub(crate) fn entry(&self, index: u64) -> Option<&Entry> {
         let position = index.checked_sub(self.entries.front()?.0.index())?;
         self.entries
             .get(usize::try_from(position).ok()?)
@@ -73,7 +73,7 @@ impl EntryCache {
 
     /// The entries `start..end`, limited to `bytes_max` but at least one. `None` if `start` is not
     /// cached.
-    pub fn get(&self, start: u64, end: u64, bytes_max: usize) -> Option<Vec<Entry>> {
+    pub(crate) fn get(&self, start: u64, end: u64, bytes_max: usize) -> Option<Vec<Entry>> {
         let first = self.entries.front()?.0.index();
         if start < first || start >= end {
             return None;

@@ -6,27 +6,27 @@ use crate::mqtt::{GroupId, Message, SubscriptionFilter};
 use crate::replica::{Command, Target, Targets};
 
 /// Limits of one log entry: commands, and approximate bytes.
-pub const COMMANDS_MAX: usize = 512;
-pub const BYTES_MAX: usize = 256 * 1024;
+pub(crate) const COMMANDS_MAX: usize = 512;
+pub(crate) const BYTES_MAX: usize = 256 * 1024;
 /// The uncommitted entries of a shard, and its unanswered appends to one peer. Those of all groups
 /// must fit into a link's queue.
-pub const ENTRIES_IN_FLIGHT_MAX: usize = 8;
+pub(crate) const ENTRIES_IN_FLIGHT_MAX: usize = 8;
 
 /// A larger command might not fit into one frame, and is refused. Large payloads travel in parts
 /// and do not count.
-pub const COMMAND_BYTES_MAX: usize = 32 * 1024 * 1024;
+pub(crate) const COMMAND_BYTES_MAX: usize = 32 * 1024 * 1024;
 
 const FIXED: usize = 96;
 
 /// The approximate size of a command in memory. Only its encoding makes it exceed
 /// `COMMAND_BYTES_MAX`, because earlier releases stored messages with far more user properties.
-pub fn command_bytes(command: &Command) -> usize {
+pub(crate) fn command_bytes(command: &Command) -> usize {
     let encoded = encoded_bytes(command);
     encoded + property_overhead_bytes(command).min(COMMAND_BYTES_MAX.saturating_sub(encoded))
 }
 
 /// The memory that the user properties of a command's messages take beyond their text.
-pub fn property_overhead_bytes(command: &Command) -> usize {
+pub(crate) fn property_overhead_bytes(command: &Command) -> usize {
     let of = |message: &Arc<Message>| message.property_overhead_bytes();
     match command {
         Command::Enqueue { message, .. }

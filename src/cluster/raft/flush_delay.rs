@@ -8,7 +8,7 @@ use crate::env::clock::monotonic_ms;
 
 /// The writes of one log that wait for a flush; cheap to clone.
 #[derive(Debug, Clone, Default)]
-pub struct FlushDelay(Arc<Mutex<Writes>>);
+pub(crate) struct FlushDelay(Arc<Mutex<Writes>>);
 
 #[derive(Debug, Default)]
 struct Writes {
@@ -45,16 +45,16 @@ impl Writes {
 }
 
 /// A write that is pending until this is dropped.
-pub struct PendingWrite(FlushDelay);
+pub(crate) struct PendingWrite(FlushDelay);
 
 impl FlushDelay {
-    pub fn begin(&self) -> PendingWrite {
+    pub(crate) fn begin(&self) -> PendingWrite {
         self.0.lock().begin(monotonic_ms());
         PendingWrite(self.clone())
     }
 
     /// Whether the disk has made no progress for `limit_ms`, now or within the last `limit_ms`.
-    pub fn exceeds(&self, limit_ms: u64, now_ms: u64) -> bool {
+    pub(crate) fn exceeds(&self, limit_ms: u64, now_ms: u64) -> bool {
         self.0.lock().exceeds(limit_ms, now_ms)
     }
 }

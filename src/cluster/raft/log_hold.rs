@@ -13,14 +13,14 @@ const HELD_BYTES_MAX: u64 = 256 * 1024 * 1024;
 
 /// The hold on one group's log.
 #[derive(Debug, Default)]
-pub struct LogHold {
+pub(crate) struct LogHold {
     transfers: AtomicUsize,
     grown_bytes: AtomicU64,
 }
 
 /// Holds the log until it is dropped.
 #[derive(Debug)]
-pub struct HoldGuard(Arc<LogHold>);
+pub(crate) struct HoldGuard(Arc<LogHold>);
 
 impl Drop for HoldGuard {
     fn drop(&mut self) {
@@ -29,22 +29,22 @@ impl Drop for HoldGuard {
 }
 
 impl LogHold {
-    pub fn acquire(self: &Arc<Self>) -> HoldGuard {
+    pub(crate) fn acquire(self: &Arc<Self>) -> HoldGuard {
         self.transfers.fetch_add(1, Ordering::Relaxed);
         HoldGuard(Arc::clone(self))
     }
 
-    pub fn record_growth(&self, bytes: u64) {
+    pub(crate) fn record_growth(&self, bytes: u64) {
         self.grown_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
     /// Lets the next snapshot be built even during a transfer, because disk space is short.
-    pub fn allow_next_snapshot(&self) {
+    pub(crate) fn allow_next_snapshot(&self) {
         self.record_growth(HELD_BYTES_MAX);
     }
 
     /// Whether a snapshot may be built now. If so, the count of growth starts again.
-    pub fn admit_snapshot(&self) -> bool {
+    pub(crate) fn admit_snapshot(&self) -> bool {
         let is_held = self.transfers.load(Ordering::Relaxed) > 0
             && self.grown_bytes.load(Ordering::Relaxed) < HELD_BYTES_MAX;
         if !is_held {

@@ -30,7 +30,7 @@ const READ_ENTRIES_MAX: u64 = 64;
 
 /// One group's log; cheap to clone.
 #[derive(Clone)]
-pub struct RaftLog {
+pub(crate) struct RaftLog {
     store: Arc<dyn LogStore>,
     cache: Arc<Mutex<EntryCache>>,
     appended_bytes: Arc<AtomicU64>,
@@ -39,7 +39,7 @@ pub struct RaftLog {
 }
 
 impl RaftLog {
-    pub fn new(store: Arc<dyn LogStore>) -> Self {
+    pub(crate) fn new(store: Arc<dyn LogStore>) -> Self {
         Self {
             store,
             cache: Arc::default(),
@@ -50,12 +50,12 @@ impl RaftLog {
     }
 
     /// Sets the entry since which this node is the only member.
-    pub fn set_alone(&self, since: Option<u64>) {
+    pub(crate) fn set_alone(&self, since: Option<u64>) {
         self.early_commit.lock().alone_since = since;
     }
 
     /// The last purged entry.
-    pub fn purged(&self) -> io::Result<Option<LogId>> {
+    pub(crate) fn purged(&self) -> io::Result<Option<LogId>> {
         self.store
             .purged()
             .map_err(io::Error::other)?
@@ -65,7 +65,7 @@ impl RaftLog {
 
     /// Removes entries at and after `applied` that an earlier leader wrote. They remain if the log
     /// lost its tail, and with it the truncation that replaced them. openraft refuses such a log.
-    pub async fn remove_superseded(&self, applied: LogId) -> io::Result<()> {
+    pub(crate) async fn remove_superseded(&self, applied: LogId) -> io::Result<()> {
         let last = self.clone().get_log_state().await?.last_log_id;
         if last.is_some_and(|last| last < applied && last.index() >= applied.index()) {
             self.cache.lock().truncate_from(applied.index());
@@ -77,7 +77,7 @@ impl RaftLog {
 
     /// Raises the vote to the leader of the `applied` entry. It is lower if the log lost its tail,
     /// and the replica could then be elected in a term that its own state has passed.
-    pub async fn restore_vote(&self, applied: LogId) -> io::Result<()> {
+    pub(crate) async fn restore_vote(&self, applied: LogId) -> io::Result<()> {
         let leader = applied.committed_leader_id();
         let mut log = self.clone();
         if log
@@ -92,21 +92,21 @@ impl RaftLog {
     }
 
     /// Bytes appended since the process started. `shard_tick` uses this to trigger snapshots.
-    pub fn appended_bytes(&self) -> u64 {
+    pub(crate) fn appended_bytes(&self) -> u64 {
         self.appended_bytes.load(Ordering::Relaxed)
     }
 
     /// Forgets the decoded entries up to this one; they can still be read from the store.
-    pub fn release(&self, through: u64) {
+    pub(crate) fn release(&self, through: u64) {
         self.cache.lock().purge_through(through);
     }
 
-    pub fn store(&self) -> Arc<dyn LogStore> {
+    pub(crate) fn store(&self) -> Arc<dyn LogStore> {
         Arc::clone(&self.store)
     }
 
     /// The whole entry for a header from `entries_stream`.
-    pub fn complete(&self, header: Entry) -> io::Result<Entry> {
+    pub(crate) fn complete(&self, header: Entry) -> io::Result<Entry> {
         if !matches!(header.payload, EntryPayload::Blank) {
             return Ok(header);
         }

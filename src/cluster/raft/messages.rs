@@ -9,7 +9,7 @@ use super::type_config::{LogId, TypeConfig, Vote};
 
 /// A request for a vote or a pre-vote.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub struct Election {
+pub(crate) struct Election {
     #[serde(with = "encoding")]
     pub vote: Vote,
     #[serde(with = "encoding")]
@@ -21,7 +21,7 @@ pub struct Election {
 }
 
 impl Election {
-    pub fn new(vote: Vote, last_log_id: Option<LogId>) -> Self {
+    pub(crate) fn new(vote: Vote, last_log_id: Option<LogId>) -> Self {
         Self {
             vote,
             last_log_id,
@@ -30,7 +30,7 @@ impl Election {
     }
 
     /// Whether this voter would grant its vote if no leader had a lease.
-    pub fn wins_without_lease(&self, voter: &VoteResponse<TypeConfig>) -> bool {
+    pub(crate) fn wins_without_lease(&self, voter: &VoteResponse<TypeConfig>) -> bool {
         self.vote.leader_id.term > voter.vote.leader_id.term
             && self.last_log_id >= voter.last_log_id
     }
@@ -54,7 +54,7 @@ impl From<VoteRequest<TypeConfig>> for Election {
 
 /// The response to an append. The leader knows the positions from its request.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub enum AppendResponse {
+pub(crate) enum AppendResponse {
     Success,
     /// No release sends this.
     PartialSuccess(#[serde(with = "encoding")] Option<LogId>),
@@ -65,7 +65,7 @@ pub enum AppendResponse {
 impl AppendResponse {
     /// The result of appending the entries after `previous`, through `last`. `None` if this cannot
     /// answer that request.
-    pub fn into_result(
+    pub(crate) fn into_result(
         self,
         previous: Option<LogId>,
         last: Option<LogId>,

@@ -2,19 +2,20 @@
 //! `replica`, snapshots and RPCs.
 
 mod early_commit;
-pub mod encoding;
-pub mod entry_cache;
-pub mod estimate;
+pub(crate) mod encoding;
+pub(crate) mod entry_cache;
+pub(crate) mod estimate;
 mod flush_delay;
-pub mod log_hold;
-pub mod log_store;
-pub mod messages;
-pub mod padding;
-pub mod rpc;
-pub mod runtime;
-pub mod snapshot;
-pub mod state_machine;
-pub mod transfers;
-pub mod type_config;
+pub(crate) mod log_hold;
+pub(crate) mod log_store;
+pub(crate) mod messages;
+pub(crate) mod padding;
+pub(crate) mod rpc;
+pub(crate) mod runtime;
+pub(crate) mod snapshot;
+pub(crate) mod state_machine;
+pub(crate) mod transfers;
+pub(crate) mod type_config;
 
-pub use type_config::{Payload, PeerNode, Raft, TypeConfig};
+pub(crate) use type_config::Raft;
+pub(crate) use type_config::{Payload, PeerNode, TypeConfig};

@@ -14,7 +14,11 @@ use crate::storage::{LogStore, StateStore};
 
 /// Appends blank entries until the log of a group's only member reaches `index`. Call it before the
 /// group starts. Blocks on the disk.
-pub fn pad_through(log: &dyn LogStore, state: &dyn StateStore, index: u64) -> io::Result<()> {
+pub(crate) fn pad_through(
+    log: &dyn LogStore,
+    state: &dyn StateStore,
+    index: u64,
+) -> io::Result<()> {
     let applied = state.applied().map_err(io::Error::other)?;
     let applied = applied.and_then(|bytes| purge_mark_of(&bytes));
     let last = log.last().map_err(io::Error::other)?;

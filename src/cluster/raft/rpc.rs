@@ -20,7 +20,7 @@ use super::type_config::{LogId, Raft, SnapshotMeta, TypeConfig, Vote};
 
 /// A call to a group's replica on another node.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub enum Request {
+pub(crate) enum Request {
     Append(#[serde(with = "encoding")] AppendEntriesRequest<TypeConfig>),
     Vote(Election),
     PreVote(Election),
@@ -56,14 +56,14 @@ pub enum Request {
 
 /// See `Request::ReadCopies`.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct CopyRequest {
+pub(crate) struct CopyRequest {
     pub wanted: Vec<Wanted>,
     pub from: CopySource,
 }
 
 /// Where a replica looks for copies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum CopySource {
+pub(crate) enum CopySource {
     State,
     /// The entries that it has not applied. See `LogSearch::new`.
     Log {
@@ -72,7 +72,7 @@ pub enum CopySource {
 }
 
 impl Request {
-    pub fn is_for_election(&self) -> bool {
+    pub(crate) fn is_for_election(&self) -> bool {
         matches!(self, Self::Vote(_) | Self::PreVote(_))
     }
 }
@@ -113,7 +113,7 @@ mod raw_records {
 
 /// The answer to a call.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub enum Response {
+pub(crate) enum Response {
     Append(AppendResponse),
     Vote(#[serde(with = "encoding")] VoteResponse<TypeConfig>),
     TransferLeader(#[serde(with = "encoding")] TransferLeaderResponse<TypeConfig>),
@@ -133,14 +133,14 @@ pub enum Response {
 
 /// What a replica has of a wanted message.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum MessageCopy {
+pub(crate) enum MessageCopy {
     Intact(Bytes),
     Damaged,
     Absent,
 }
 
 /// Executes a call on this node's replica.
-pub async fn execute(
+pub(crate) async fn execute(
     raft: &Raft,
     transfers: &Transfers,
     from: NodeId,

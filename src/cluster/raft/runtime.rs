@@ -18,7 +18,7 @@ use openraft::rt::deterministic_rng::DeterministicRng;
 type Tokio = openraft::impls::TokioRuntime;
 
 /// openraft's tokio runtime, except for the randomness that determines election timeouts.
-pub struct Runtime(Tokio);
+pub(crate) struct Runtime(Tokio);
 
 impl fmt::Debug for Runtime {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -52,7 +52,7 @@ type Part = io::Result<Option<Vec<Record>>>;
 
 /// The data of a snapshot.
 #[derive(Debug)]
-pub enum SnapshotData {
+pub(crate) enum SnapshotData {
     /// No data: openraft only needs the snapshot's position.
     MetaOnly,
     /// Fully received, and stored next to the current state.
@@ -62,14 +62,14 @@ pub enum SnapshotData {
 }
 
 /// A snapshot that `transfers` has received.
-pub struct Received(Box<dyn Incoming>);
+pub(crate) struct Received(Box<dyn Incoming>);
 
 impl Received {
-    pub fn new(incoming: Box<dyn Incoming>) -> Self {
+    pub(crate) fn new(incoming: Box<dyn Incoming>) -> Self {
         Self(incoming)
     }
 
-    pub fn incoming(&mut self) -> &mut dyn Incoming {
+    pub(crate) fn incoming(&mut self) -> &mut dyn Incoming {
         &mut *self.0
     }
 }
@@ -90,7 +90,7 @@ pub struct ChunkReader {
 
 impl ChunkReader {
     /// Starts reading. Writes to the store after this returns are not seen.
-    pub async fn open(store: Arc<dyn StateStore>) -> Self {
+    pub(crate) async fn open(store: Arc<dyn StateStore>) -> Self {
         Self::open_with(store, OnDamage::Fail).await
     }
 
@@ -125,7 +125,7 @@ impl ChunkReader {
     }
 
     /// Holds the log for as long as this reader exists.
-    pub fn holding(mut self, hold: HoldGuard) -> Self {
+    pub(crate) fn holding(mut self, hold: HoldGuard) -> Self {
         self.hold = Some(hold);
         self
     }
@@ -226,7 +226,7 @@ fn after_repair(store: &dyn StateStore, key: &[u8]) -> Result<Vec<u8>, StorageEr
 }
 
 /// Flushes the state applied so far, so that the log before it can be purged.
-pub struct SnapshotBuilder {
+pub(crate) struct SnapshotBuilder {
     pub store: Arc<dyn StateStore>,
     /// The position written to the store when the builder was created. Taken once.
     pub written: Option<io::Result<SnapshotMeta>>,

@@ -37,7 +37,7 @@ const APPLY_ENTRIES_MAX: usize = 64;
 /// covers the delay, and a record that is created and deleted within it (an outbox event, an
 /// acknowledged message, a brief connection) is never written. Unwritten records use memory, so the
 /// limits rise only while messages pass through queues.
-pub const UNWRITTEN_RECORDS_MAX: usize = 1024;
+pub(crate) const UNWRITTEN_RECORDS_MAX: usize = 1024;
 const UNWRITTEN_BYTES_MAX: usize = 1024 * 1024;
 /// The limits while messages pass through queues. They must exceed the messages in flight, or most
 /// of those are written and then deleted. The group applies nothing while it writes them.
@@ -54,7 +54,7 @@ const SKIPPED_WRITES_MAX: usize = 10;
 
 /// The state that a group replicates. `apply` and the writing methods are called by one thread at a
 /// time.
-pub trait Machine: Send + Sync + 'static {
+pub(crate) trait Machine: Send + Sync + 'static {
     /// Applies an entry. Its events and outcomes are held back until `publish`.
     fn apply(&self, index: u64, payload: &Payload);
     /// Whether applying an entry may take long, although the entry is small.
@@ -85,7 +85,7 @@ pub trait Machine: Send + Sync + 'static {
 
 /// The applied position and membership, stored in one batch with the state.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub struct AppliedMarker {
+pub(crate) struct AppliedMarker {
     #[serde(with = "encoding")]
     pub log_id: Option<LogId>,
     #[serde(with = "encoding")]
@@ -129,7 +129,7 @@ fn leader(id: LogId) -> LeaderId {
 }
 
 /// One group's state machine.
-pub struct StateMachine {
+pub(crate) struct StateMachine {
     state: Arc<AppliedState>,
     log: RaftLog,
     /// False until openraft has read its initial state. Until then it needs only the snapshot's
@@ -138,7 +138,7 @@ pub struct StateMachine {
 }
 
 /// The applied state, and how far it is ahead of the store.
-pub struct AppliedState {
+pub(crate) struct AppliedState {
     machine: Arc<dyn Machine>,
     store: Arc<dyn StateStore>,
     log: Arc<dyn LogStore>,
@@ -157,11 +157,11 @@ pub struct AppliedState {
 }
 
 /// A replica that applies nothing until this is dropped.
-pub struct Paused<'a>(&'a AppliedState, MutexGuard<'a, Progress>);
+pub(crate) struct Paused<'a>(&'a AppliedState, MutexGuard<'a, Progress>);
 
 impl Paused<'_> {
     /// Makes the store hold everything that is applied.
-    pub fn write(&mut self) -> io::Result<()> {
+    pub(crate) fn write(&mut self) -> io::Result<()> {
         self.0.write_locked(&mut self.1)
     }
 }
@@ -279,7 +279,7 @@ impl AppliedState {
         }
     }
 
-    pub fn last_applied(&self) -> Option<LogId> {
+    pub(crate) fn last_applied(&self) -> Option<LogId> {
         *self.last_applied.lock()
     }
 
@@ -317,7 +317,7 @@ impl AppliedState {
 
     /// Writes the changes since the last write and the applied position in one batch. Nothing is
     /// applied meanwhile.
-    pub fn write(&self) -> io::Result<SnapshotMeta> {
+    pub(crate) fn write(&self) -> io::Result<SnapshotMeta> {
         let mut progress = self.progress.lock();
         self.write_locked(&mut progress)?;
         Ok(progress.meta())
@@ -339,15 +339,15 @@ impl AppliedState {
     }
 
     /// Returns `None` if the replica stays busy for `wait`.
-    pub fn pause(&self, wait: Duration) -> Option<Paused<'_>> {
+    pub(crate) fn pause(&self, wait: Duration) -> Option<Paused<'_>> {
         Some(Paused(self, self.progress.try_lock_for(wait)?))
     }
 
-    pub fn store(&self) -> Arc<dyn StateStore> {
+    pub(crate) fn store(&self) -> Arc<dyn StateStore> {
         Arc::clone(&self.store)
     }
 
-    pub fn log_hold(&self) -> &LogHold {
+    pub(crate) fn log_hold(&self) -> &LogHold {
         &self.log_hold
     }
 
@@ -420,7 +420,7 @@ impl AppliedState {
 impl StateMachine {
     /// Wraps a machine that was loaded from `store`. Flushes the store, so that it counts as a
     /// snapshot.
-    pub async fn new(
+    pub(crate) async fn new(
         machine: Arc<dyn Machine>,
         store: Arc<dyn StateStore>,
         log: RaftLog,
@@ -461,13 +461,13 @@ impl StateMachine {
     }
 
     /// A handle for periodic writes. openraft owns the state machine itself.
-    pub fn applied(&self) -> Arc<AppliedState> {
+    pub(crate) fn applied(&self) -> Arc<AppliedState> {
         Arc::clone(&self.state)
     }
 
     /// Fails if the state ends before the log starts. The log is purged only up to the flushed
     /// state, so a gap means that the state is damaged.
-    pub fn check_no_gap(&self, group: u16) -> io::Result<()> {
+    pub(crate) fn check_no_gap(&self, group: u16) -> io::Result<()> {
         let purged = self.log.purged()?;
         let applied = self.state.last_applied();
         if purged

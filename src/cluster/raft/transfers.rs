@@ -30,10 +30,10 @@ const IDLE_MAX: Duration = Duration::from_secs(60);
 /// know it yet.
 const TRANSFERS_MAX: usize = 2;
 /// Interval of progress log lines for one transfer.
-pub const LOG_INTERVAL: Duration = Duration::from_secs(10);
+pub(crate) const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The incoming transfers of one group.
-pub struct Transfers {
+pub(crate) struct Transfers {
     group: u16,
     store: Arc<dyn StateStore>,
     /// By sender. `None` while a chunk is being written.
@@ -58,7 +58,7 @@ struct Transfer {
 }
 
 impl Transfers {
-    pub fn new(group: u16, store: Arc<dyn StateStore>) -> Self {
+    pub(crate) fn new(group: u16, store: Arc<dyn StateStore>) -> Self {
         Self {
             group,
             store,
@@ -94,7 +94,7 @@ impl Transfers {
 
     /// Writes the next chunk. Returns false if a chunk is missing or there are too many transfers.
     /// The sender then starts again.
-    pub async fn take_chunk(
+    pub(crate) async fn take_chunk(
         &self,
         from: NodeId,
         number: u64,
@@ -169,7 +169,7 @@ impl Transfers {
 
     /// Returns the snapshot if all chunks have arrived. Abandons other senders' transfers, which
     /// usually come from a dead leader and use disk space.
-    pub fn finish(&self, from: NodeId, number: u64, chunks: u32) -> Option<Received> {
+    pub(crate) fn finish(&self, from: NodeId, number: u64, chunks: u32) -> Option<Received> {
         let transfer = self.take(from, number, chunks)?;
         self.set_shortage(None);
         let others = std::mem::take(&mut *self.open.lock());
@@ -184,7 +184,7 @@ impl Transfers {
     }
 
     /// Abandons idle transfers.
-    pub fn forget_idle(&self) {
+    pub(crate) fn forget_idle(&self) {
         let is_idle = |transfer: &Transfer| transfer.touched.elapsed() >= IDLE_MAX;
         let mut open = self.open.lock();
         let idle: Vec<NodeId> = open
@@ -274,7 +274,7 @@ fn discard(transfers: Vec<Transfer>) {
 
 /// The progress of a transfer, and when it was last logged.
 #[derive(Debug)]
-pub struct Progress {
+pub(crate) struct Progress {
     records: usize,
     bytes: usize,
     began: Instant,
@@ -294,7 +294,7 @@ impl Default for Progress {
 
 impl Progress {
     /// Adds to the counts. Returns true if a log line is due.
-    pub fn add(&mut self, records: usize, bytes: usize) -> bool {
+    pub(crate) fn add(&mut self, records: usize, bytes: usize) -> bool {
         self.records += records;
         self.bytes += bytes;
         let due = self.logged.elapsed() >= LOG_INTERVAL;

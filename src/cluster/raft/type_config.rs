@@ -16,7 +16,7 @@ use super::state_machine::StateMachine;
 
 openraft::declare_raft_types!(
     /// One configuration for all groups.
-    pub TypeConfig:
+    pub(crate) TypeConfig:
         D = Payload,
         R = (),
         NodeId = NodeId,
@@ -24,15 +24,15 @@ openraft::declare_raft_types!(
         AsyncRuntime = Runtime,
 );
 
-pub type Raft = openraft::Raft<TypeConfig, StateMachine>;
-pub type Entry = EntryOf<TypeConfig>;
-pub type LogId = LogIdOf<TypeConfig>;
-pub type Vote = VoteOf<TypeConfig>;
-pub type StoredMembership = StoredMembershipOf<TypeConfig>;
-pub type SnapshotMeta = SnapshotMetaOf<TypeConfig>;
+pub(crate) type Raft = openraft::Raft<TypeConfig, StateMachine>;
+pub(crate) type Entry = EntryOf<TypeConfig>;
+pub(crate) type LogId = LogIdOf<TypeConfig>;
+pub(crate) type Vote = VoteOf<TypeConfig>;
+pub(crate) type StoredMembership = StoredMembershipOf<TypeConfig>;
+pub(crate) type SnapshotMeta = SnapshotMetaOf<TypeConfig>;
 
 /// Lists the voters without allocating. openraft's `voter_ids` copies each set several times.
-pub trait Voters {
+pub(crate) trait Voters {
     /// In ascending order. In joint consensus, these are the old and the new voters.
     fn voters(&self) -> impl Iterator<Item = NodeId>;
 }
@@ -48,7 +48,7 @@ impl Voters for StoredMembership {
 }
 
 /// An entry without its commands: blank, unless it changes the membership.
-pub fn header(entry: &Entry) -> Entry {
+pub(crate) fn header(entry: &Entry) -> Entry {
     match entry.payload {
         EntryPayload::Normal(_) => Entry {
             log_id: entry.log_id,
@@ -73,7 +73,7 @@ pub(super) fn counted_bytes(entry: &Entry, encoded_bytes: usize) -> usize {
 
 /// The payload of a log entry. openraft clones entries for each follower, so the content is shared.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub enum Payload {
+pub(crate) enum Payload {
     Shard(Arc<Proposal>),
     Meta(Vec<MetaCommand>),
     /// For `meta`: sets or clears the zones of members. Needs cluster version 7.
@@ -82,7 +82,7 @@ pub enum Payload {
 
 impl Payload {
     /// The number of commands and their approximate size in bytes.
-    pub fn weight(&self) -> (usize, usize) {
+    pub(crate) fn weight(&self) -> (usize, usize) {
         match self {
             Self::Shard(proposal) => {
                 let commands = proposal
@@ -111,7 +111,7 @@ impl fmt::Display for Payload {
 
 /// A member as the Raft configuration names it.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub struct PeerNode {
+pub(crate) struct PeerNode {
     pub name: String,
     /// `host:port` of the peer transport.
     pub address: String,

@@ -146,7 +146,7 @@ impl Estimate {
 
 impl ShardClock {
     /// The clock of a loaded shard, from its last stamp and this node's stored skew.
-    pub fn resume(last_at_ms: u64, skew_ms: i64) -> Self {
+    pub(crate) fn resume(last_at_ms: u64, skew_ms: i64) -> Self {
         let clock = Self {
             estimate: Mutex::new(Estimate {
                 skew_ms,
@@ -159,17 +159,17 @@ impl ShardClock {
     }
 
     /// The shard's time now, in ms. Only the leader may call this.
-    pub fn now_ms(&self) -> u64 {
+    pub(crate) fn now_ms(&self) -> u64 {
         self.update(Estimate::lead)
     }
 
     /// Advances the clock to at least `at_ms`, a stamp from any leader.
-    pub fn follow(&self, at_ms: u64) {
+    pub(crate) fn follow(&self, at_ms: u64) {
         self.update(|estimate, now| estimate.follow(at_ms, now));
     }
 
     /// Records that the shard's time is now at most `at_ms`.
-    pub fn limit(&self, at_ms: u64) {
+    pub(crate) fn limit(&self, at_ms: u64) {
         self.update(|estimate, now| estimate.limit(at_ms, now));
     }
 

@@ -17,7 +17,7 @@ use crate::storage::{StateStore, Storage, StorageError};
 type VersionSource = OnceLock<Box<dyn Fn() -> u16 + Send + Sync>>;
 
 /// The store of queued messages, and the limit on those that are also kept in memory.
-pub struct Disk {
+pub(crate) struct Disk {
     pub(super) store: Arc<dyn StateStore>,
     storage: Weak<Storage>,
     pub(super) cluster_version: VersionSource,

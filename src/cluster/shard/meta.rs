@@ -26,7 +26,7 @@ const VERSION_KEY: &[u8] = b"meta level";
 const ZONES_KEY: &[u8] = b"meta zones";
 
 /// The replicated state, and a channel that signals its changes.
-pub struct Meta {
+pub(crate) struct Meta {
     state: RwLock<MetaState>,
     /// Locked after `state`.
     zones: RwLock<Zones>,
@@ -40,7 +40,7 @@ pub struct Meta {
 impl Meta {
     /// Refuses a newer cluster version, whose records the shards would take for damage. The file
     /// `identity` has caused a refusal before, unless the node died just after the raise.
-    pub fn load(store: &dyn StateStore) -> Result<Arc<Self>, StorageError> {
+    pub(crate) fn load(store: &dyn StateStore) -> Result<Arc<Self>, StorageError> {
         let (state, zones) = read(&mut |visit| store.load(visit))?;
         if state.level > VERSION_MAX {
             return Err(StorageError::NewerClusterVersion {
@@ -59,20 +59,20 @@ impl Meta {
     }
 
     /// Sets whether the replica has applied everything known to be committed.
-    pub fn set_current(&self, is_current: bool) {
+    pub(crate) fn set_current(&self, is_current: bool) {
         self.is_current.store(is_current, Ordering::Relaxed);
     }
 
     /// Wakes after entries were applied.
-    pub fn watch(&self) -> watch::Receiver<()> {
+    pub(crate) fn watch(&self) -> watch::Receiver<()> {
         self.changed.subscribe()
     }
 
-    pub fn member(&self, node: NodeId) -> Option<Member> {
+    pub(crate) fn member(&self, node: NodeId) -> Option<Member> {
         self.state.read().members.get(&node).cloned()
     }
 
-    pub fn members(&self) -> Vec<(NodeId, Member)> {
+    pub(crate) fn members(&self) -> Vec<(NodeId, Member)> {
         self.state
             .read()
             .members
@@ -81,11 +81,11 @@ impl Meta {
             .collect()
     }
 
-    pub fn member_count(&self) -> usize {
+    pub(crate) fn member_count(&self) -> usize {
         self.state.read().members.len()
     }
 
-    pub fn zones(&self) -> Zones {
+    pub(crate) fn zones(&self) -> Zones {
         self.zones.read().clone()
     }
 
@@ -100,7 +100,7 @@ impl Meta {
         }
     }
 
-    pub fn first_incarnations(&self) -> BTreeMap<NodeId, Incarnation> {
+    pub(crate) fn first_incarnations(&self) -> BTreeMap<NodeId, Incarnation> {
         self.first_incarnations.read().clone()
     }
 
@@ -116,12 +116,12 @@ impl Meta {
     }
 
     /// The cluster version, or 0 if it was never stored.
-    pub fn cluster_version(&self) -> u16 {
+    pub(crate) fn cluster_version(&self) -> u16 {
         self.state.read().level
     }
 
     /// Whether an incarnation is known to be over.
-    pub fn is_dead(&self, node: NodeId, incarnation: Incarnation) -> bool {
+    pub(crate) fn is_dead(&self, node: NodeId, incarnation: Incarnation) -> bool {
         self.state.read().members.get(&node).is_some_and(|member| {
             member.incarnation > incarnation || (member.incarnation == incarnation && !member.alive)
         })

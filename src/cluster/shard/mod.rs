@@ -1,14 +1,14 @@
 //! A shard on this node: its state machine, the events it produces, and its submitter.
 
-pub mod channel_watch;
-pub mod clock;
-pub mod disk;
+pub(crate) mod channel_watch;
+pub(crate) mod clock;
+pub(crate) mod disk;
 pub(crate) mod install_turns;
 mod log_copies;
-pub mod meta;
+pub(crate) mod meta;
 mod retained_totals;
 mod state_lock;
-pub mod submit;
+pub(crate) mod submit;
 
 use std::io;
 use std::sync::Arc;
@@ -124,7 +124,7 @@ impl Unpublished {
 
 impl Shard {
     /// Loads the stored state and calls `Hooks::shard_loaded`.
-    pub fn load(
+    pub(crate) fn load(
         id: ShardId,
         node: NodeId,
         incarnation: Incarnation,
@@ -210,7 +210,7 @@ impl Shard {
     }
 
     /// Converts a command's messages from this node's wall clock to the shard's time.
-    pub fn in_shard_time(&self, mut command: Command) -> Command {
+    pub(crate) fn in_shard_time(&self, mut command: Command) -> Command {
         command.shift_messages(|| self.clock.skew_ms());
         command
     }
@@ -232,7 +232,7 @@ impl Shard {
     }
 
     /// See `State::outbox_bytes`.
-    pub fn outbox_bytes(&self) -> usize {
+    pub(crate) fn outbox_bytes(&self) -> usize {
         self.outbox_bytes.load(Ordering::Relaxed)
     }
 
@@ -272,7 +272,7 @@ impl Shard {
         });
     }
 
-    pub fn outbox_bytes_max(&self) -> usize {
+    pub(crate) fn outbox_bytes_max(&self) -> usize {
         self.disk
             .resident_bytes_max
             .saturating_mul(OUTBOX_PER_RESIDENT)
@@ -323,7 +323,7 @@ impl Shard {
         self.visibility.failures.report(metrics);
     }
 
-    pub fn set_leads(&self, leads: bool) {
+    pub(crate) fn set_leads(&self, leads: bool) {
         self.leads.store(leads, Ordering::Release);
         self.hooks.leadership(self.id, leads);
     }

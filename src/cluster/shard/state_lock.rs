@@ -18,13 +18,13 @@ impl<T> StateLock<T> {
         Self(RwLock::new(state))
     }
 
-    pub fn read(&self) -> RwLockReadGuard<'_, T> {
+    pub(crate) fn read(&self) -> RwLockReadGuard<'_, T> {
         self.0
             .try_read_for(BRIEF)
             .unwrap_or_else(|| in_place(|| self.0.read()))
     }
 
-    pub fn write(&self) -> RwLockWriteGuard<'_, T> {
+    pub(crate) fn write(&self) -> RwLockWriteGuard<'_, T> {
         self.0
             .try_write_for(BRIEF)
             .unwrap_or_else(|| in_place(|| self.0.write()))

@@ -25,7 +25,7 @@ pub struct BackupView {
 }
 
 /// See `Cluster::backup_view`.
-pub fn view(node: &ClusterState, runtime: &Handle) -> io::Result<Option<BackupView>> {
+pub(crate) fn view(node: &ClusterState, runtime: &Handle) -> io::Result<Option<BackupView>> {
     let replicas: Vec<_> = node
         .shards
         .iter()

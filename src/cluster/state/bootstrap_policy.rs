@@ -15,7 +15,7 @@ const APPROVAL_VALID: Duration = Duration::from_secs(30);
 impl ClusterState {
     /// What keeps this node from bootstrapping, and what the operator can do. `None` if nothing
     /// does.
-    pub fn bootstrap_obstacle(&self) -> Option<String> {
+    pub(crate) fn bootstrap_obstacle(&self) -> Option<String> {
         if self.is_bootstrap_approved() {
             return None;
         }
@@ -53,7 +53,7 @@ impl ClusterState {
 
     /// Lets the connected nodes bootstrap, if they are a majority and only the policy prevents it.
     /// Returns whether it did.
-    pub fn approve_bootstrap(&self) -> bool {
+    pub(crate) fn approve_bootstrap(&self) -> bool {
         let Some((transport, expected)) = self.transport.as_ref().zip(self.expected_nodes()) else {
             return false;
         };
@@ -73,7 +73,7 @@ impl ClusterState {
         approves
     }
 
-    pub fn record_bootstrap_approval(&self) {
+    pub(crate) fn record_bootstrap_approval(&self) {
         if self.cluster_id().is_none() {
             tracing::warn!(
                 "an operator accepted data loss; the connected nodes may bootstrap a new, empty cluster"
@@ -82,7 +82,7 @@ impl ClusterState {
         }
     }
 
-    pub fn is_bootstrap_approved(&self) -> bool {
+    pub(crate) fn is_bootstrap_approved(&self) -> bool {
         self.operator
             .bootstrap_approved
             .lock()

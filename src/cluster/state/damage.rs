@@ -27,7 +27,7 @@ pub(crate) const APPLIED_IN_QUARANTINE: u64 = u64::MAX;
 
 /// See `DamageStatus`.
 #[derive(Debug, Default)]
-pub struct DamageCounts {
+pub(crate) struct DamageCounts {
     pub repaired: AtomicU64,
     pub lost: AtomicU64,
     pub damaged_states: AtomicU64,
@@ -36,7 +36,7 @@ pub struct DamageCounts {
 }
 
 impl ClusterState {
-    pub fn damage_status(&self) -> DamageStatus {
+    pub(crate) fn damage_status(&self) -> DamageStatus {
         let read = |count: &AtomicU64| count.load(Ordering::Relaxed);
         let DamageCounts {
             repaired,
@@ -65,7 +65,7 @@ impl ClusterState {
     }
 
     /// Answers `Request::ReadCopies`.
-    pub async fn read_copies(
+    pub(crate) async fn read_copies(
         &self,
         group: u16,
         CopyRequest { wanted, from }: CopyRequest,

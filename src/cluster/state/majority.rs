@@ -25,17 +25,17 @@ const REPORT_MAX_AGE_MS: u64 = 2_000;
 
 /// The leader that last reported each group to be without a majority, and when.
 #[derive(Default)]
-pub struct LeaderReports(Mutex<BTreeMap<u16, (NodeId, u64)>>);
+pub(crate) struct LeaderReports(Mutex<BTreeMap<u16, (NodeId, u64)>>);
 
 impl ClusterState {
     /// Whether this node had recent contact with a majority of the `meta` voters.
-    pub fn reaches_majority(&self) -> bool {
+    pub(crate) fn reaches_majority(&self) -> bool {
         self.reaches_majority_of(self.meta_group())
     }
 
     /// The first group with whose majority this node had no recent contact. In a cluster of more
     /// than five nodes, the groups have different voters.
-    pub fn group_without_majority(&self) -> Option<&Arc<Group>> {
+    pub(crate) fn group_without_majority(&self) -> Option<&Arc<Group>> {
         self.groups
             .iter()
             .find(|group| !self.reaches_majority_of(group))
@@ -71,7 +71,7 @@ impl ClusterState {
     }
 
     /// Whether the group's leader reports that no majority responds to it.
-    pub fn leader_lacks_majority(&self, group: &Group) -> bool {
+    pub(crate) fn leader_lacks_majority(&self, group: &Group) -> bool {
         let report = self.leader_reports.0.lock().get(&group.index).copied();
         report.is_some_and(|(leader, at_ms)| {
             group.view().leader == Some(leader)
@@ -80,7 +80,7 @@ impl ClusterState {
     }
 
     /// Handles `Control::NoMajority`, for the groups in which this node follows the sender.
-    pub fn record_leader_report(&self, from: NodeId, groups: &[u16]) {
+    pub(crate) fn record_leader_report(&self, from: NodeId, groups: &[u16]) {
         let mut reports = self.leader_reports.0.lock();
         for group in self
             .groups
@@ -97,7 +97,7 @@ impl ClusterState {
 }
 
 /// Reports the groups that this node leads without a majority, and withdraws the report afterwards.
-pub async fn report_to_followers(node: Arc<ClusterState>) {
+pub(crate) async fn report_to_followers(node: Arc<ClusterState>) {
     let Some(transport) = &node.transport else {
         return;
     };

@@ -1,14 +1,14 @@
 //! `ClusterState`: the groups, shards, transport and readiness that all cluster tasks share.
 
-pub mod backup;
+pub(crate) mod backup;
 mod bootstrap_policy;
 pub(crate) mod damage;
 mod disk_room;
-pub mod majority;
-pub mod operator;
-pub mod peers;
-pub mod queries;
-pub mod refills;
+pub(crate) mod majority;
+pub(crate) mod operator;
+pub(crate) mod peers;
+pub(crate) mod queries;
+pub(crate) mod refills;
 mod serving;
 mod version;
 
@@ -31,7 +31,6 @@ use crate::protocol::codec::encode;
 use crate::protocol::control::Control;
 use crate::protocol::history::History;
 use crate::protocol::ids::{META_GROUP, group_name};
-use crate::protocol::version::is_supported;
 use crate::raft::{PeerNode, TypeConfig};
 use crate::replica::{Incarnation, NodeId, ShardId};
 use crate::settings::ClusterSettings;
@@ -49,7 +48,7 @@ use peers::FailureReports;
 use refills::Refills;
 
 /// The state that all cluster tasks of a node share.
-pub struct ClusterState {
+pub(crate) struct ClusterState {
     pub id: NodeId,
     pub settings: ClusterSettings,
     pub policy: MembershipPolicy,
@@ -69,10 +68,6 @@ pub struct ClusterState {
     pub bootstrapped: AtomicBool,
     /// The cluster was created with this process's bootstrap vote.
     pub(crate) is_initial_member: AtomicBool,
-    /// The data had an unsupported cluster version when this process started.
-    pub(crate) has_opened_old_data: bool,
-    /// See `Cluster::raise_version_early`.
-    pub(crate) raises_early: AtomicBool,
     cluster_id: watch::Sender<Option<String>>,
     /// Notified when a link to a peer breaks.
     pub link_notify: Notify,
@@ -114,7 +109,7 @@ pub struct ClusterState {
 }
 
 /// The components that startup assembles into the shared state.
-pub struct Parts {
+pub(crate) struct Parts {
     pub id: NodeId,
     pub settings: ClusterSettings,
     pub policy: MembershipPolicy,
@@ -132,7 +127,7 @@ pub struct Parts {
 }
 
 impl ClusterState {
-    pub fn new(parts: Parts) -> Self {
+    pub(crate) fn new(parts: Parts) -> Self {
         let Parts {
             id,
             settings,
@@ -150,8 +145,6 @@ impl ClusterState {
             data_check,
         } = parts;
         let peer_data = Mutex::new(storage.peer_data().into_iter().collect());
-        let has_opened_old_data =
-            identity.cluster_id.is_some() && !is_supported(meta.cluster_version());
         Self {
             id,
             settings,
@@ -167,8 +160,6 @@ impl ClusterState {
             visibility,
             bootstrapped: AtomicBool::new(false),
             is_initial_member: AtomicBool::new(false),
-            has_opened_old_data,
-            raises_early: AtomicBool::new(false),
             cluster_id: watch::Sender::new(identity.cluster_id),
             link_notify: Notify::new(),
             failure_reports: FailureReports::default(),
@@ -197,7 +188,7 @@ impl ClusterState {
     }
 
     /// Stops all tasks and links at once.
-    pub fn stop(&self) {
+    pub(crate) fn stop(&self) {
         self.cancel.cancel();
         self.shards.iter().for_each(|shard| shard.submitter.close());
         if let Some(transport) = &self.transport {
@@ -207,37 +198,37 @@ impl ClusterState {
 
     /// Whether this node is draining, stopping or leaving, and so should have no clients and lead
     /// nothing.
-    pub fn is_draining_or_stopping(&self) -> bool {
+    pub(crate) fn is_draining_or_stopping(&self) -> bool {
         self.stopping.load(Ordering::Relaxed) || self.is_draining() || self.operator.is_leaving()
     }
 
-    pub fn is_draining(&self) -> bool {
+    pub(crate) fn is_draining(&self) -> bool {
         self.draining.load(Ordering::Relaxed)
     }
 
-    pub fn set_draining(&self, draining: bool) {
+    pub(crate) fn set_draining(&self, draining: bool) {
         self.draining.store(draining, Ordering::Relaxed);
         self.drain_notify.notify_one();
     }
 
     /// Marks the node as shutting down.
-    pub fn begin_stop(&self) {
+    pub(crate) fn begin_stop(&self) {
         self.stopping.store(true, Ordering::Relaxed);
         self.drain_notify.notify_one();
     }
 
     /// Whether no majority of some group was reachable at the last check.
-    pub fn is_minority(&self) -> bool {
+    pub(crate) fn is_minority(&self) -> bool {
         *self.minority.borrow()
     }
 
     /// Watches `is_minority`.
-    pub fn watch_minority(&self) -> watch::Receiver<bool> {
+    pub(crate) fn watch_minority(&self) -> watch::Receiver<bool> {
         self.minority.subscribe()
     }
 
     /// Stops the node and flushes all applied state to disk.
-    pub async fn close(&self) {
+    pub(crate) async fn close(&self) {
         self.stop();
         for group in &self.groups {
             if let Err(error) = group.raft.shutdown().await {
@@ -293,12 +284,12 @@ impl ClusterState {
         }
     }
 
-    pub fn incarnation(&self) -> Incarnation {
+    pub(crate) fn incarnation(&self) -> Incarnation {
         self.incarnation.load(Ordering::Acquire)
     }
 
     /// Switches to a new incarnation. Pending submissions of the old one fail.
-    pub fn set_incarnation(&self, incarnation: Incarnation) {
+    pub(crate) fn set_incarnation(&self, incarnation: Incarnation) {
         self.resign();
         self.shards
             .iter()
@@ -312,7 +303,7 @@ impl ClusterState {
 
     /// Whether the member is this node or has a link to it. Without a majority, `meta` cannot tell
     /// which members are down.
-    pub fn is_connected_to(&self, member: NodeId) -> bool {
+    pub(crate) fn is_connected_to(&self, member: NodeId) -> bool {
         member == self.id
             || self
                 .transport
@@ -322,7 +313,7 @@ impl ClusterState {
 
     /// The number of nodes expected at bootstrap, or `None` if this node never bootstraps. If the
     /// seed list omits this node, it is added to the count, so that the majority is not too small.
-    pub fn expected_nodes(&self) -> Option<usize> {
+    pub(crate) fn expected_nodes(&self) -> Option<usize> {
         let expected = self.settings.expected_nodes?;
         if expected != self.settings.seeds.len() {
             // The count was configured, not derived from the seed list.
@@ -340,7 +331,7 @@ impl ClusterState {
     }
 
     /// Whether there may be other nodes: seeds or a DNS name are configured.
-    pub fn has_discovery(&self) -> bool {
+    pub(crate) fn has_discovery(&self) -> bool {
         self.settings.dns.is_some()
             || self
                 .transport
@@ -349,23 +340,27 @@ impl ClusterState {
     }
 
     /// Whether there are no other seeds and the cluster's DNS name resolves only to this node.
-    pub fn resolves_to_self_only(&self) -> bool {
+    pub(crate) fn resolves_to_self_only(&self) -> bool {
         self.transport.as_ref().is_some_and(|transport| {
             transport.resolves_to_self_only() && transport.other_seeds() == 0
         })
     }
 
-    pub fn cluster_id(&self) -> Option<String> {
+    pub(crate) fn cluster_id(&self) -> Option<String> {
         self.cluster_id.borrow().clone()
     }
 
-    pub fn watch_cluster_id(&self) -> watch::Receiver<Option<String>> {
+    pub(crate) fn watch_cluster_id(&self) -> watch::Receiver<Option<String>> {
         self.cluster_id.subscribe()
     }
 
     /// Stores the cluster id, and refuses to replace another one. With `bootstrapped`, the cluster
     /// was created with this node's bootstrap vote, so the node may vote in it.
-    pub async fn set_cluster_id(&self, id: &str, bootstrapped: bool) -> Result<(), ClusterError> {
+    pub(crate) async fn set_cluster_id(
+        &self,
+        id: &str,
+        bootstrapped: bool,
+    ) -> Result<(), ClusterError> {
         let storage = Arc::clone(&self.storage);
         let stored = id.to_owned();
         blocking(move || storage.set_cluster_id(&stored, bootstrapped))
@@ -380,20 +375,20 @@ impl ClusterState {
         Ok(())
     }
 
-    pub fn meta_group(&self) -> &Arc<Group> {
+    pub(crate) fn meta_group(&self) -> &Arc<Group> {
         &self.groups[usize::from(META_GROUP)]
     }
 
-    pub fn shard(&self, shard: ShardId) -> Option<&Arc<Shard>> {
+    pub(crate) fn shard(&self, shard: ShardId) -> Option<&Arc<Shard>> {
         self.shards.get(usize::from(shard.0))
     }
 
-    pub fn group_of(&self, shard: ShardId) -> Option<&Arc<Group>> {
+    pub(crate) fn group_of(&self, shard: ShardId) -> Option<&Arc<Group>> {
         self.groups.get(usize::from(shard.0) + 1)
     }
 
     /// The name of a node, or its id if the name is unknown.
-    pub fn name_of(&self, id: NodeId) -> String {
+    pub(crate) fn name_of(&self, id: NodeId) -> String {
         if id == self.id {
             return self.settings.node_name.clone();
         }
@@ -413,7 +408,7 @@ impl ClusterState {
     }
 
     /// This node as the Raft membership names it.
-    pub fn peer_node(&self) -> PeerNode {
+    pub(crate) fn peer_node(&self) -> PeerNode {
         PeerNode {
             name: self.settings.node_name.clone(),
             address: self.settings.advertised.clone(),
@@ -421,7 +416,7 @@ impl ClusterState {
     }
 
     /// Whether `meta` lists this node's current incarnation as alive.
-    pub fn is_established(&self) -> bool {
+    pub(crate) fn is_established(&self) -> bool {
         self.meta
             .member(self.id)
             .is_some_and(|own| own.alive && own.incarnation == self.incarnation())
@@ -429,7 +424,7 @@ impl ClusterState {
 
     /// Whether every replica on this node follows a leader and has applied nearly all its entries,
     /// and the peers do not find it lagging.
-    pub fn replicas_are_current(&self) -> bool {
+    pub(crate) fn replicas_are_current(&self) -> bool {
         self.groups
             .iter()
             .all(|group| group.view().reachable_leader().is_some() && !is_behind(group))
@@ -437,12 +432,12 @@ impl ClusterState {
     }
 
     /// The Raft members of `meta`.
-    pub fn raft_members(&self) -> BTreeMap<NodeId, PeerNode> {
+    pub(crate) fn raft_members(&self) -> BTreeMap<NodeId, PeerNode> {
         self.meta_group().read_metrics(members)
     }
 
     /// What this node waits for before it is ready. `None` if it is ready.
-    pub fn not_ready_because(&self) -> Option<String> {
+    pub(crate) fn not_ready_because(&self) -> Option<String> {
         let obstacle = self.obstacle()?;
         Some(match self.isolating_refusal() {
             Some((address, reason)) => {
@@ -555,18 +550,18 @@ impl ClusterState {
             .then(|| "this node to catch up with what the other nodes have acknowledged".to_owned())
     }
 
-    pub fn is_ready(&self) -> bool {
+    pub(crate) fn is_ready(&self) -> bool {
         // `ready` is cached, so check quorum too: a task woken by quorum loss must see "not ready".
         self.ready.load(Ordering::Acquire) && !self.is_minority()
     }
 
-    pub fn has_been_ready(&self) -> bool {
+    pub(crate) fn has_been_ready(&self) -> bool {
         self.was_ready.load(Ordering::Acquire)
     }
 
     /// Whether the node is ready or was within `GRACE_MS`. During a leadership transfer, a CONNECT
     /// waits for the new leader instead of being refused.
-    pub fn accepts_clients(&self) -> bool {
+    pub(crate) fn accepts_clients(&self) -> bool {
         if self.is_draining() || self.is_minority() {
             return false;
         }
@@ -581,7 +576,7 @@ impl ClusterState {
     }
 
     /// Updates the cached readiness. Returns what the node waits for, and since when.
-    pub fn waiting(&self) -> Option<(String, u64)> {
+    pub(crate) fn waiting(&self) -> Option<(String, u64)> {
         let minority = self.group_without_majority().is_some();
         self.minority
             .send_if_modified(|known| std::mem::replace(known, minority) != minority);
@@ -633,7 +628,7 @@ fn is_behind(group: &Group) -> bool {
 }
 
 /// The members listed in a group's metrics.
-pub fn members(metrics: &openraft::RaftMetrics<TypeConfig>) -> BTreeMap<NodeId, PeerNode> {
+pub(crate) fn members(metrics: &openraft::RaftMetrics<TypeConfig>) -> BTreeMap<NodeId, PeerNode> {
     metrics
         .membership_config
         .nodes()

@@ -15,7 +15,7 @@ use super::peers::{NodeInfo, StopRequest};
 const KEEP: Duration = Duration::from_secs(600);
 
 #[derive(Default)]
-pub struct Operator {
+pub(crate) struct Operator {
     /// This node is leaving the cluster, so it must not rejoin or renew its incarnation.
     leaving: AtomicBool,
     /// The result from the peer that was asked to remove this node.
@@ -37,20 +37,20 @@ pub struct Operator {
 }
 
 impl Operator {
-    pub fn set_leaving(&self, leaving: bool) {
+    pub(crate) fn set_leaving(&self, leaving: bool) {
         self.leaving.store(leaving, Ordering::Relaxed);
     }
 
-    pub fn is_leaving(&self) -> bool {
+    pub(crate) fn is_leaving(&self) -> bool {
         self.leaving.load(Ordering::Relaxed)
     }
 
-    pub fn keep(&self, group: u16) {
+    pub(crate) fn keep(&self, group: u16) {
         self.kept.lock().insert(group, Instant::now());
     }
 
     /// Whether an operator recently moved this group's leadership here.
-    pub fn keeps(&self, group: u16) -> bool {
+    pub(crate) fn keeps(&self, group: u16) -> bool {
         let mut kept = self.kept.lock();
         kept.retain(|_, since| since.elapsed() < KEEP);
         kept.contains_key(&group)

@@ -19,7 +19,7 @@ use super::ClusterState;
 /// releases may send more or fewer fields.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct NodeInfo {
+pub(crate) struct NodeInfo {
     /// The program version.
     pub program: String,
     /// The lowest and highest supported node protocol version.
@@ -38,7 +38,7 @@ pub struct NodeInfo {
 /// A node has been asked to stop. See `membership::majority_wait`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct StopRequest {
+pub(crate) struct StopRequest {
     /// Nodes stop in the order of their tickets. 0 once the node is stopping.
     pub ticket: u64,
     /// The names of the members that it waits for.
@@ -46,7 +46,7 @@ pub struct StopRequest {
 }
 
 impl StopRequest {
-    pub fn of(node: &ClusterState) -> Option<Self> {
+    pub(crate) fn of(node: &ClusterState) -> Option<Self> {
         if node.stopping.load(Ordering::Relaxed) || node.operator.is_leaving() {
             return Some(Self::default());
         }
@@ -55,7 +55,7 @@ impl StopRequest {
 }
 
 impl NodeInfo {
-    pub fn of(node: &ClusterState) -> Self {
+    pub(crate) fn of(node: &ClusterState) -> Self {
         Self {
             program: env!("CARGO_PKG_VERSION").to_owned(),
             protocol: (VERSION_MIN, VERSION_MAX),
@@ -68,7 +68,7 @@ impl NodeInfo {
 
     /// The settings that differ, as (name, local value, remote value). A setting that only one
     /// release knows is ignored.
-    pub fn differences(&self, other: &Self) -> Vec<(String, String, String)> {
+    pub(crate) fn differences(&self, other: &Self) -> Vec<(String, String, String)> {
         let there: HashMap<&str, &str> = other
             .must_agree
             .iter()
@@ -87,7 +87,7 @@ const REPORT_MAX_AGE: Duration = Duration::from_secs(1);
 
 /// Reports that peers' processes are gone.
 #[derive(Default)]
-pub struct FailureReports {
+pub(crate) struct FailureReports {
     by_node: Mutex<BTreeMap<NodeId, Reports>>,
     pub notify: Notify,
     /// The peers that this node reports, because they refuse connections or stay behind.
@@ -103,7 +103,7 @@ type Reports = BTreeMap<NodeId, (Instant, LogEnds)>;
 
 impl FailureReports {
     /// Records a member's report that another member's process is gone.
-    pub fn record(&self, from: NodeId, gone: NodeId, log_ends: LogEnds) {
+    pub(crate) fn record(&self, from: NodeId, gone: NodeId, log_ends: LogEnds) {
         self.by_node
             .lock()
             .entry(gone)
@@ -112,7 +112,7 @@ impl FailureReports {
         self.notify.notify_one();
     }
 
-    pub fn of(&self, gone: NodeId) -> BTreeMap<NodeId, LogEnds> {
+    pub(crate) fn of(&self, gone: NodeId) -> BTreeMap<NodeId, LogEnds> {
         let mut by_node = self.by_node.lock();
         let Some(reports) = by_node.get_mut(&gone) else {
             return BTreeMap::new();
@@ -124,7 +124,7 @@ impl FailureReports {
             .collect()
     }
 
-    pub fn forget_all_but(&self, gone: &[NodeId]) {
+    pub(crate) fn forget_all_but(&self, gone: &[NodeId]) {
         self.by_node.lock().retain(|node, reports| {
             gone.contains(node)
                 || reports

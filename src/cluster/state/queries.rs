@@ -21,7 +21,7 @@ const PROPOSE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Sends commands to the leader of `meta`. The caller watches the state and proposes them again
 /// until they are applied.
-pub async fn propose_meta(node: &ClusterState, commands: Vec<MetaCommand>) {
+pub(crate) async fn propose_meta(node: &ClusterState, commands: Vec<MetaCommand>) {
     match node.meta_group().view().leader {
         Some(leader) if leader == node.id => write_meta(node, Payload::Meta(commands)).await,
         Some(leader) => {
@@ -34,7 +34,7 @@ pub async fn propose_meta(node: &ClusterState, commands: Vec<MetaCommand>) {
 }
 
 /// Appends an entry without effect to a group. For a shard, returns whether it was applied locally.
-pub async fn commit_no_op(node: &ClusterState, group: &Group) -> bool {
+pub(crate) async fn commit_no_op(node: &ClusterState, group: &Group) -> bool {
     let Some(shard) = group.shard().and_then(|shard| node.shard(shard)) else {
         propose_meta(node, Vec::new()).await;
         return false;
@@ -49,7 +49,7 @@ pub async fn commit_no_op(node: &ClusterState, group: &Group) -> bool {
 }
 
 /// Appends an entry to the log of `meta`, which this node leads. The entry may be lost.
-pub async fn write_meta(node: &ClusterState, payload: Payload) {
+pub(crate) async fn write_meta(node: &ClusterState, payload: Payload) {
     if let Ok(Err(error)) = timeout(
         PROPOSE_TIMEOUT,
         node.meta_group().raft.client_write(payload),
@@ -61,7 +61,7 @@ pub async fn write_meta(node: &ClusterState, payload: Payload) {
 }
 
 /// Describes the groups without a reachable leader. `None` if there are none.
-pub fn leaderless(node: &ClusterState) -> Option<String> {
+pub(crate) fn leaderless(node: &ClusterState) -> Option<String> {
     let leaderless: Vec<&Arc<Group>> = node
         .groups
         .iter()
@@ -77,7 +77,7 @@ pub fn leaderless(node: &ClusterState) -> Option<String> {
 }
 
 /// Describes which voters are reachable: those of a group without a majority, or else of `meta`.
-pub fn reachability(node: &ClusterState) -> String {
+pub(crate) fn reachability(node: &ClusterState) -> String {
     let voters = voters(
         node.group_without_majority()
             .unwrap_or_else(|| node.meta_group()),
@@ -100,12 +100,12 @@ pub fn reachability(node: &ClusterState) -> String {
 }
 
 /// The voters of a group. During a membership change, these are the old and the new ones.
-pub fn voters(group: &Group) -> BTreeSet<NodeId> {
+pub(crate) fn voters(group: &Group) -> BTreeSet<NodeId> {
     group.membership().voters().collect()
 }
 
 /// `groups meta, 0 and 3`, or `group 1`.
-pub fn names(groups: &[&Arc<Group>]) -> String {
+pub(crate) fn names(groups: &[&Arc<Group>]) -> String {
     let names: Vec<String> = groups.iter().map(|group| group_name(group.index)).collect();
     match names.split_last() {
         None => "no group".to_owned(),

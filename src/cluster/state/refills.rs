@@ -16,14 +16,14 @@ type Claims = BTreeMap<NodeId, (Vec<u16>, u64)>;
 
 /// A leader's read of its whole copy of a group, before a damaged peer may give up its own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum CopyCheck {
+pub(crate) enum CopyCheck {
     Running,
     Passed,
     Failed { retry_at_ms: u64 },
 }
 
 #[derive(Debug, Default)]
-pub struct Refills {
+pub(crate) struct Refills {
     /// By peer and group, with the peer's process.
     copy_checks: BTreeMap<(NodeId, u16), (u64, CopyCheck)>,
     /// Replicas without a vote, which include those in quarantine.
@@ -36,31 +36,31 @@ pub struct Refills {
 }
 
 impl Refills {
-    pub fn record_empty(&mut self, peer: NodeId, groups: Vec<u16>, now_ms: u64) {
+    pub(crate) fn record_empty(&mut self, peer: NodeId, groups: Vec<u16>, now_ms: u64) {
         self.empty
             .retain(|_, (_, at_ms)| now_ms < *at_ms + EMPTY_CLAIM_MS);
         self.empty.insert(peer, (groups, now_ms));
     }
 
-    pub fn record_damaged(&mut self, peer: NodeId, groups: Vec<u16>, now_ms: u64) {
+    pub(crate) fn record_damaged(&mut self, peer: NodeId, groups: Vec<u16>, now_ms: u64) {
         self.damaged
             .retain(|_, (_, at_ms)| now_ms < *at_ms + CLAIM_MS);
         self.damaged.insert(peer, (groups, now_ms));
     }
 
-    pub fn is_damaged(&self, peer: NodeId, group: u16, now_ms: u64) -> bool {
+    pub(crate) fn is_damaged(&self, peer: NodeId, group: u16, now_ms: u64) -> bool {
         claimants(&self.damaged, group, now_ms, CLAIM_MS).any(|claimant| claimant == peer)
     }
 
     /// Whether a peer still reports a replica without a vote.
-    pub fn is_empty(&self, peer: NodeId, now_ms: u64) -> bool {
+    pub(crate) fn is_empty(&self, peer: NodeId, now_ms: u64) -> bool {
         self.empty
             .get(&peer)
             .is_some_and(|(groups, at_ms)| !groups.is_empty() && now_ms < at_ms + CLAIM_MS)
     }
 
     /// The check for this process of a peer. A new one is due at once.
-    pub fn copy_check(&mut self, peer: NodeId, process: u64, group: u16) -> &mut CopyCheck {
+    pub(crate) fn copy_check(&mut self, peer: NodeId, process: u64, group: u16) -> &mut CopyCheck {
         let due = (process, CopyCheck::Failed { retry_at_ms: 0 });
         let known = self.copy_checks.entry((peer, group)).or_insert(due);
         if known.0 != process {
@@ -69,24 +69,24 @@ impl Refills {
         &mut known.1
     }
 
-    pub fn record_release(&mut self, group: u16, now_ms: u64) {
+    pub(crate) fn record_release(&mut self, group: u16, now_ms: u64) {
         self.released.insert(group, now_ms);
     }
 
-    pub fn is_released(&self, group: u16, now_ms: u64) -> bool {
+    pub(crate) fn is_released(&self, group: u16, now_ms: u64) -> bool {
         self.released
             .get(&group)
             .is_some_and(|at_ms| now_ms < at_ms + CLAIM_MS)
     }
 
     /// A peer whose replica of the group has no vote.
-    pub fn empty_peer(&self, group: u16, now_ms: u64) -> Option<NodeId> {
+    pub(crate) fn empty_peer(&self, group: u16, now_ms: u64) -> Option<NodeId> {
         claimants(&self.empty, group, now_ms, EMPTY_CLAIM_MS).next()
     }
 
     /// A peer that is being refilled in the group, or whose turn comes first because its id is
     /// lower.
-    pub fn peer_ahead(&self, own: NodeId, group: u16, now_ms: u64) -> Option<NodeId> {
+    pub(crate) fn peer_ahead(&self, own: NodeId, group: u16, now_ms: u64) -> Option<NodeId> {
         let damaged: Vec<NodeId> = claimants(&self.damaged, group, now_ms, CLAIM_MS).collect();
         let refilling = claimants(&self.empty, group, now_ms, EMPTY_CLAIM_MS)
             .find(|peer| !damaged.contains(peer));

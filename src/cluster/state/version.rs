@@ -12,7 +12,7 @@ use super::{ClusterState, members};
 
 impl ClusterState {
     /// The newest protocol version that all members are known to support.
-    pub fn cluster_version(&self) -> u16 {
+    pub(crate) fn cluster_version(&self) -> u16 {
         self.meta.cluster_version().max(since::BASELINE)
     }
 

@@ -68,7 +68,7 @@ impl Seen {
     }
 }
 
-pub async fn run(node: Arc<ClusterState>) {
+pub(crate) async fn run(node: Arc<ClusterState>) {
     tokio::join!(biased; reclaim_when_idle(&node), reclaim_for_space(&node));
 }
 

@@ -8,7 +8,7 @@ use crate::env::clock::sleep_aligned;
 use crate::group::Group;
 
 /// Runs until the group stops. Each group has its own task, because a busy one can make it wait.
-pub async fn run(group: Arc<Group>, interval: Duration) {
+pub(crate) async fn run(group: Arc<Group>, interval: Duration) {
     loop {
         sleep_aligned(interval).await;
         let has_followers = group.read_metrics(|metrics| {

@@ -1,8 +1,8 @@
 //! Periodic work: expiry ticks, compaction and visibility.
 
-pub mod compaction;
-pub mod heartbeats;
-pub mod repair;
-pub mod scrub;
-pub mod shard_tick;
-pub mod visibility;
+pub(crate) mod compaction;
+pub(crate) mod heartbeats;
+pub(crate) mod repair;
+pub(crate) mod scrub;
+pub(crate) mod shard_tick;
+pub(crate) mod visibility;

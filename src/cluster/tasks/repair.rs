@@ -45,7 +45,7 @@ const SEARCH_TIMEOUT: Duration = Duration::from_secs(600);
 static WAITING: RateLimited = RateLimited::new(Duration::from_secs(30));
 static FAILED: RateLimited = RateLimited::new(Duration::from_secs(30));
 
-pub async fn run(node: Arc<ClusterState>) {
+pub(crate) async fn run(node: Arc<ClusterState>) {
     let mut replicas = Vec::new();
     for shard in &node.shards {
         let Some(group) = node.group_of(shard.id) else {

@@ -20,7 +20,7 @@ const MINUTE: Duration = Duration::from_secs(60);
 /// The pause between two passes while the disk shows no damage.
 const PAUSE_MINUTES: u32 = 24 * 60;
 
-pub async fn run(node: Arc<ClusterState>) {
+pub(crate) async fn run(node: Arc<ClusterState>) {
     if !node.storage.is_on_disk() {
         return;
     }

@@ -6,7 +6,7 @@ pub(super) mod clock_sync;
 mod excess;
 mod lost;
 mod outage;
-pub mod peer_time;
+pub(crate) mod peer_time;
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -57,7 +57,7 @@ struct InFlight {
     dead: HashSet<(NodeId, Incarnation)>,
 }
 
-pub async fn run(node: Arc<ClusterState>) {
+pub(crate) async fn run(node: Arc<ClusterState>) {
     let clocks = join_all(
         node.shards
             .iter()

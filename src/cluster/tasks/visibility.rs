@@ -23,7 +23,7 @@ const REQUEST_INTERVAL: Duration = Duration::from_millis(100);
 const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Renews the lease and completes catch-ups until the node stops.
-pub async fn run(node: Arc<ClusterState>) {
+pub(crate) async fn run(node: Arc<ClusterState>) {
     let Some(transport) = &node.transport else {
         return;
     };
@@ -98,7 +98,7 @@ async fn pass_barrier(node: &ClusterState, wanted: (Incarnation, u64)) {
 }
 
 /// Handles a progress message from a peer.
-pub fn on_progress(node: &ClusterState, from: NodeId, progress: Progress) {
+pub(crate) fn on_progress(node: &ClusterState, from: NodeId, progress: Progress) {
     let visibility = &node.visibility;
     match progress {
         Progress::Applied { shard, index } => visibility.peer_applied(from, shard, index),

@@ -43,7 +43,7 @@ struct Call {
 
 impl Answers {
     /// Runs `reader`, and writes the responses that it adds, until either fails.
-    pub async fn serve(
+    pub(crate) async fn serve(
         &self,
         reader: impl Future<Output = io::Result<()>>,
         write: impl AsyncWrite + Unpin,
@@ -63,13 +63,13 @@ impl Answers {
         ended
     }
 
-    pub fn add_pong(&self) {
+    pub(crate) fn add_pong(&self) {
         let mut owed = self.owed.lock();
         owed.pongs = PONGS_MAX.min(owed.pongs + 1);
     }
 
     /// Starts a call, as soon as the connection has room for it.
-    pub async fn add_call(
+    pub(crate) async fn add_call(
         &self,
         id: u64,
         request: Request,

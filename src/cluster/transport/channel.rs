@@ -14,7 +14,7 @@ const EXPORTER_LABEL: &[u8] = b"EXPORTER-Channel-Binding";
 /// The protection between the two nodes of a link. That of the connection to a relay does not
 /// count.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Channel {
+pub(crate) enum Channel {
     /// Only for a peer of a release before `ENCRYPTED_LINKS`.
     Plain,
     Tls {
@@ -27,7 +27,7 @@ pub enum Channel {
 impl Channel {
     /// Stands in for TLS in the simulator. The randomness of rustls cannot be seeded, and the
     /// lengths of its messages would make a run differ from its replay.
-    pub const SIMULATED: Self = Self::Tls {
+    pub(crate) const SIMULATED: Self = Self::Tls {
         binding: [0; 32],
         peer_names: None,
     };

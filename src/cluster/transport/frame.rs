@@ -37,7 +37,7 @@ pub(super) const UNANSWERED: u64 = u64::MAX;
 
 /// What a connection is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum Class {
+pub(crate) enum Class {
     /// Raft calls and their answers.
     Consensus,
     /// All other messages, in one direction.
@@ -48,7 +48,7 @@ pub enum Class {
 
 /// From the dialing side to the accepting one.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub enum Outbound {
+pub(crate) enum Outbound {
     /// Answered by `Inbound::Answer` with the same id, in any order. Late answers are dropped.
     Call {
         id: u64,
@@ -79,7 +79,7 @@ pub enum Outbound {
 
 /// From the accepting side back.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub enum Inbound {
+pub(crate) enum Inbound {
     Answer { id: u64, response: Response },
     Pong,
 }
@@ -180,7 +180,7 @@ fn is_damage(error: &io::Error) -> bool {
 }
 
 /// Encodes a value as one frame, without checks.
-pub fn frame<T: Serialize>(value: &T) -> io::Result<Vec<u8>> {
+pub(crate) fn frame<T: Serialize>(value: &T) -> io::Result<Vec<u8>> {
     let mut bytes = encode_behind(size_of::<u32>(), value)?;
     let (front, body) = bytes.split_at_mut(size_of::<u32>());
     let length = u32::try_from(body.len())
@@ -197,7 +197,7 @@ pub fn frame<T: Serialize>(value: &T) -> io::Result<Vec<u8>> {
 }
 
 /// Encodes the frame of a message, behind that of its sessions if it has any.
-pub fn message_frames(message: &Outbound, sessions: Vec<u64>) -> io::Result<Vec<u8>> {
+pub(crate) fn message_frames(message: &Outbound, sessions: Vec<u64>) -> io::Result<Vec<u8>> {
     if sessions.is_empty() {
         frame(message)
     } else {
@@ -206,7 +206,7 @@ pub fn message_frames(message: &Outbound, sessions: Vec<u64>) -> io::Result<Vec<
 }
 
 /// Reads one handshake frame.
-pub async fn read_handshake_frame<T: for<'de> Deserialize<'de>>(
+pub(crate) async fn read_handshake_frame<T: for<'de> Deserialize<'de>>(
     from: &mut (impl AsyncRead + Unpin),
 ) -> io::Result<T> {
     decode_small(
@@ -217,7 +217,7 @@ pub async fn read_handshake_frame<T: for<'de> Deserialize<'de>>(
 }
 
 /// Writes one handshake frame and flushes it, including any TLS buffer.
-pub async fn write_frame<T: Serialize>(
+pub(crate) async fn write_frame<T: Serialize>(
     to: &mut (impl AsyncWrite + Unpin),
     value: &T,
 ) -> io::Result<()> {

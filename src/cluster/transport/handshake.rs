@@ -35,7 +35,7 @@ pub(super) const SHARDS_UNKNOWN: u16 = 0;
 
 /// A node's identity, as sent in the handshake.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Introduction {
+pub(crate) struct Introduction {
     pub name: String,
     /// The `host:port` at which other nodes reach it.
     pub address: String,
@@ -90,7 +90,7 @@ enum Verdict {
 
 /// Why a connection is refused. Both nodes log it.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize, thiserror::Error)]
-pub enum LinkRefusal {
+pub(crate) enum LinkRefusal {
     #[error(
         "protocol versions {theirs_min}..={theirs_max} and {ours_min}..={ours_max} do not overlap: one node is too old for \
          this cluster; upgrade release by release, or stop all nodes and start them with the new program"
@@ -147,7 +147,7 @@ pub enum LinkRefusal {
 
 /// Why a handshake failed.
 #[derive(Debug, thiserror::Error)]
-pub enum HandshakeError {
+pub(crate) enum HandshakeError {
     #[error("{0}")]
     Io(#[from] io::Error),
     #[error("the certificate of the peer {fault}; at the peer, {}", .fault.remedy())]
@@ -163,7 +163,7 @@ pub enum HandshakeError {
 }
 
 /// Runs the dialer's side. Returns the peer's identity.
-pub async fn dial<S: AsyncRead + AsyncWrite + Unpin>(
+pub(crate) async fn dial<S: AsyncRead + AsyncWrite + Unpin>(
     stream: &mut S,
     channel: &Channel,
     us: Introduction,
@@ -222,7 +222,7 @@ pub async fn dial<S: AsyncRead + AsyncWrite + Unpin>(
 
 /// Runs the acceptor's side. Returns the peer's identity and the connection class. `admit` can
 /// still refuse an authenticated peer.
-pub async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
+pub(crate) async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
     stream: &mut S,
     channel: &Channel,
     us: Introduction,
@@ -284,13 +284,16 @@ pub async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
 }
 
 /// Refuses a dialer in place of the challenge.
-pub async fn refuse<S: AsyncWrite + Unpin>(stream: &mut S, refusal: LinkRefusal) -> io::Result<()> {
+pub(crate) async fn refuse<S: AsyncWrite + Unpin>(
+    stream: &mut S,
+    refusal: LinkRefusal,
+) -> io::Result<()> {
     write_frame(stream, &Challenge::Refused(refusal)).await
 }
 
 /// The protocol versions that a node accepts, as far as this program supports them.
 #[derive(Debug, Clone, Copy)]
-pub struct Versions {
+pub(crate) struct Versions {
     /// The stored cluster version. It is sent even if it is unsupported, because the peer decides
     /// by it which formats it may write.
     pub min: u16,

@@ -68,41 +68,41 @@ pub(super) struct Link {
 }
 
 impl Link {
-    pub fn is_up(&self) -> bool {
+    pub(crate) fn is_up(&self) -> bool {
         self.queue.lock().is_some()
     }
 
     /// Whether the link is up and not relayed.
-    pub fn is_direct(&self) -> bool {
+    pub(crate) fn is_direct(&self) -> bool {
         self.is_up() && !self.relayed.load(Ordering::Relaxed)
     }
 
     /// Up, and without TLS.
-    pub fn is_plain(&self) -> bool {
+    pub(crate) fn is_plain(&self) -> bool {
         self.is_up() && !self.encrypted.load(Ordering::Relaxed)
     }
 
     /// Time since anything was received on this connection.
-    pub fn silent_ms(&self) -> u64 {
+    pub(crate) fn silent_ms(&self) -> u64 {
         monotonic_ms().saturating_sub(self.contact_ms.load(Ordering::Relaxed))
     }
 
     /// The send time of the newest ping that the peer answered, or 0.
-    pub fn heard_ms(&self) -> u64 {
+    pub(crate) fn heard_ms(&self) -> u64 {
         self.heard_ms.load(Ordering::Acquire)
     }
 
     /// The last attempt to connect found nothing listening.
-    pub fn is_refused(&self) -> bool {
+    pub(crate) fn is_refused(&self) -> bool {
         self.refused.load(Ordering::Relaxed)
     }
 
-    pub fn epoch(&self) -> u64 {
+    pub(crate) fn epoch(&self) -> u64 {
         self.epoch.load(Ordering::Acquire)
     }
 
     /// A sample for metrics.
-    pub fn sample(&self, peer: &str, class: &'static str) -> PeerLinkSample {
+    pub(crate) fn sample(&self, peer: &str, class: &'static str) -> PeerLinkSample {
         PeerLinkSample {
             peer: peer.to_owned(),
             class,
@@ -116,7 +116,7 @@ impl Link {
     }
 
     /// Queues a frame. Returns false if the link is down or full.
-    pub fn send(&self, what: &Outbound) -> bool {
+    pub(crate) fn send(&self, what: &Outbound) -> bool {
         if !self.is_up() {
             return false;
         }
@@ -131,7 +131,7 @@ impl Link {
 
     /// Queues a message, in order, and splits a large payload into pieces. Returns false if the
     /// link is down or full.
-    pub fn send_message(&self, mut message: PeerMessage, sessions: Vec<u64>) -> bool {
+    pub(crate) fn send_message(&self, mut message: PeerMessage, sessions: Vec<u64>) -> bool {
         if !self.is_up() {
             return false;
         }
@@ -169,7 +169,7 @@ impl Link {
         sent
     }
 
-    pub async fn call(
+    pub(crate) async fn call(
         &self,
         group: u16,
         request: Request,

@@ -6,10 +6,10 @@
 
 mod answers;
 mod bulk;
-pub mod channel;
+pub(crate) mod channel;
 mod discovery;
-pub mod frame;
-pub mod handshake;
+pub(crate) mod frame;
+pub(crate) mod handshake;
 mod hints;
 pub mod linger;
 mod link;
@@ -54,12 +54,12 @@ use handshake::{HandshakeError, Introduction, LinkRefusal, Versions};
 use pauses::Pauses;
 use peer::Peer;
 use refusal::LastRefusal;
-pub use tls::Tls;
+pub(crate) use tls::Tls;
 
 /// How long a non-member is remembered after the last contact.
 const NON_MEMBER_MS_MAX: u64 = 60_000;
 /// Pings keep a working link from being silent for this long.
-pub const QUIET_MS: u64 = 700;
+pub(crate) const QUIET_MS: u64 = 700;
 /// How long `responds` waits.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 const RESPONSE_POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -70,7 +70,7 @@ const WARNINGS_MAX: usize = 256;
 
 /// Why a call has no answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum CallError {
+pub(crate) enum CallError {
     #[error("the peer is not connected")]
     Down,
     #[error("the connection was lost or its queue is full")]
@@ -82,7 +82,7 @@ pub enum CallError {
 }
 
 /// Receives incoming traffic and link events from the transport.
-pub trait Receiver: Send + Sync + 'static {
+pub(crate) trait Receiver: Send + Sync + 'static {
     /// A call to one of this node's replicas.
     fn call(&self, from: NodeId, group: u16, request: Request) -> BoxFuture<'static, Response>;
     /// A message, with the content of the `Outbound::Sessions` that preceded it.
@@ -102,7 +102,7 @@ pub trait Receiver: Send + Sync + 'static {
 
 /// The current state of a peer.
 #[derive(Debug, Clone)]
-pub struct PeerView {
+pub(crate) struct PeerView {
     pub id: NodeId,
     pub name: String,
     pub address: String,
@@ -118,7 +118,7 @@ pub struct PeerView {
 }
 
 /// All links of this node.
-pub struct Transport {
+pub(crate) struct Transport {
     id: NodeId,
     name: String,
     address: String,
@@ -158,7 +158,7 @@ pub struct Transport {
 }
 
 impl Transport {
-    pub fn new(
+    pub(crate) fn new(
         name: &str,
         address: &str,
         incarnation: Incarnation,
@@ -201,7 +201,7 @@ impl Transport {
     }
 
     /// Starts accepting and dialing.
-    pub fn start(
+    pub(crate) fn start(
         self: &Arc<Self>,
         listener: Listener,
         seeds: &[String],
@@ -228,17 +228,17 @@ impl Transport {
     }
 
     /// Closes everything; no call or message goes through afterwards.
-    pub fn stop(&self) {
+    pub(crate) fn stop(&self) {
         self.cancel.cancel();
     }
 
     /// Sets the protocol versions for new connections.
-    pub fn set_versions(&self, min: u16, max: u16) {
+    pub(crate) fn set_versions(&self, min: u16, max: u16) {
         *self.versions.lock() = Versions { min, max };
     }
 
     /// The highest cluster version that a peer knew when it dialed this node.
-    pub fn peers_cluster_version(&self) -> u16 {
+    pub(crate) fn peers_cluster_version(&self) -> u16 {
         self.peers_cluster_version.load(Ordering::Acquire)
     }
 
@@ -247,13 +247,13 @@ impl Transport {
     }
 
     /// Sets the identity that later handshakes send.
-    pub fn set_identity(&self, incarnation: Incarnation, cluster_id: Option<String>) {
+    pub(crate) fn set_identity(&self, incarnation: Incarnation, cluster_id: Option<String>) {
         self.incarnation.store(incarnation, Ordering::Relaxed);
         *self.cluster_id.write() = cluster_id;
     }
 
     /// Registers a peer, or another address for it, and starts dialing it.
-    pub fn ensure_peer(self: &Arc<Self>, name: &str, address: &str) {
+    pub(crate) fn ensure_peer(self: &Arc<Self>, name: &str, address: &str) {
         let id = node_id(name);
         if id == self.id {
             return;
@@ -277,7 +277,7 @@ impl Transport {
     }
 
     /// The directly connected peers that advertise a host name but were dialed by IP address.
-    pub fn ip_addresses(&self) -> Vec<PeerAddress> {
+    pub(crate) fn ip_addresses(&self) -> Vec<PeerAddress> {
         let address = |peer: &Arc<Peer>| {
             let advertised = peer
                 .who()
@@ -298,7 +298,7 @@ impl Transport {
     }
 
     /// Registers a peer that another node reaches, and tries that address too.
-    pub fn add_hint(self: &Arc<Self>, address: &PeerAddress) {
+    pub(crate) fn add_hint(self: &Arc<Self>, address: &PeerAddress) {
         self.ensure_peer(&address.name, &address.advertised);
         if let Some(peer) = self.peer(node_id(&address.name)) {
             peer.hints.send_if_modified(|hints| {
@@ -309,7 +309,7 @@ impl Transport {
 
     /// Meets the node to which a load balancer forwards this connection. That node dials back, and
     /// so reveals its own address.
-    pub async fn meet_behind(self: &Arc<Self>, balancer: &str) {
+    pub(crate) async fn meet_behind(self: &Arc<Self>, balancer: &str) {
         match link::connect(self, balancer, Class::Messages).await {
             Ok((_, who)) => self.ensure_peer(&who.name, &who.address),
             Err(HandshakeError::RefusedByPeer(LinkRefusal::Itself)) => {}
@@ -321,14 +321,14 @@ impl Transport {
     }
 
     /// Whether the consensus link to a peer is up and not relayed.
-    pub fn reaches_directly(&self, node: NodeId) -> bool {
+    pub(crate) fn reaches_directly(&self, node: NodeId) -> bool {
         self.peer(node)
             .is_some_and(|peer| peer.consensus.is_direct())
     }
 
     /// Calls a peer's replica. The future may be dropped at any time: a late answer is discarded by
     /// its id.
-    pub async fn call(
+    pub(crate) async fn call(
         &self,
         node: NodeId,
         group: u16,
@@ -348,17 +348,17 @@ impl Transport {
     }
 
     /// Sends a message, in order. Returns false if the link is down or full.
-    pub fn send(&self, node: NodeId, message: PeerMessage) -> bool {
+    pub(crate) fn send(&self, node: NodeId, message: PeerMessage) -> bool {
         self.send_for(node, message, Vec::new())
     }
 
     /// Like `send`, with the message's `Outbound::Sessions`.
-    pub fn send_for(&self, node: NodeId, message: PeerMessage, sessions: Vec<u64>) -> bool {
+    pub(crate) fn send_for(&self, node: NodeId, message: PeerMessage, sessions: Vec<u64>) -> bool {
         self.peer(node)
             .is_some_and(|peer| peer.messages.send_message(message, sessions))
     }
 
-    pub fn send_control(&self, node: NodeId, control: Control) -> bool {
+    pub(crate) fn send_control(&self, node: NodeId, control: Control) -> bool {
         self.send_control_on(Class::Messages, node, control)
     }
 
@@ -391,13 +391,13 @@ impl Transport {
     }
 
     /// Sends on the consensus link. Returns false if it is down or full.
-    pub fn send_progress(&self, node: NodeId, progress: Progress) -> bool {
+    pub(crate) fn send_progress(&self, node: NodeId, progress: Progress) -> bool {
         self.peer(node)
             .is_some_and(|peer| peer.consensus.send(&Outbound::Progress(progress)))
     }
 
     /// Sends to all connected peers.
-    pub fn broadcast_control(&self, control: &Control) {
+    pub(crate) fn broadcast_control(&self, control: &Control) {
         let peers: Vec<_> = self.peers.read().values().cloned().collect();
         for peer in peers {
             peer.messages.send(&Outbound::Control(control.clone()));
@@ -406,7 +406,7 @@ impl Transport {
 
     /// Whether messages to a peer may be getting lost while the consensus link works: one of the
     /// two links is relayed, and the message link is silent.
-    pub fn messages_are_behind(&self, node: NodeId) -> bool {
+    pub(crate) fn messages_are_behind(&self, node: NodeId) -> bool {
         let long_way = |link: &link::Link| link.is_up() && !link.is_direct();
         let is_silent = |link: &link::Link| !link.is_up() || link.silent_ms() > QUIET_MS;
         self.peer(node).is_some_and(|peer| {
@@ -416,35 +416,35 @@ impl Transport {
 
     /// The number of times the message link has connected. Messages sent in an earlier epoch may be
     /// lost.
-    pub fn link_epoch(&self, node: NodeId) -> u64 {
+    pub(crate) fn link_epoch(&self, node: NodeId) -> u64 {
         self.peer(node).map_or(0, |peer| peer.messages.epoch())
     }
 
-    pub fn connected(&self, node: NodeId) -> bool {
+    pub(crate) fn connected(&self, node: NodeId) -> bool {
         self.peer(node).is_some_and(|peer| peer.messages.is_up())
     }
 
     /// Time since anything was received from a peer. `None` if nothing ever was.
-    pub fn silent_ms(&self, node: NodeId) -> Option<u64> {
+    pub(crate) fn silent_ms(&self, node: NodeId) -> Option<u64> {
         self.peer(node)?.silent_ms()
     }
 
     /// How long a peer has been silent since this process was last paused. 0 if nothing was ever
     /// received from it.
-    pub fn observed_silence_ms(&self, node: NodeId) -> u64 {
+    pub(crate) fn observed_silence_ms(&self, node: NodeId) -> u64 {
         self.silent_ms(node)
             .unwrap_or(0)
             .min(self.pauses.running_ms(monotonic_ms()))
     }
 
     /// Monotonic time at or after which the peer received something from this node, or 0.
-    pub fn heard_by_ms(&self, node: NodeId) -> u64 {
+    pub(crate) fn heard_by_ms(&self, node: NodeId) -> u64 {
         self.peer(node).map_or(0, |peer| peer.consensus.heard_ms())
     }
 
     /// Waits for new traffic from a peer. Returns false if none arrives. A link to a paused or cut
     /// off peer stays up for seconds, so `connected` does not prove that the peer is running.
-    pub async fn responds(&self, node: NodeId) -> bool {
+    pub(crate) async fn responds(&self, node: NodeId) -> bool {
         let begun = tokio::time::Instant::now();
         // Frames that were sent before the call may still be in flight.
         tokio::time::sleep(RESPONSE_POLL_INTERVAL).await;
@@ -461,16 +461,16 @@ impl Transport {
         false
     }
 
-    pub fn peer_ids(&self) -> Vec<NodeId> {
+    pub(crate) fn peer_ids(&self) -> Vec<NodeId> {
         self.peers.read().keys().copied().collect()
     }
 
-    pub fn peers(&self) -> Vec<PeerView> {
+    pub(crate) fn peers(&self) -> Vec<PeerView> {
         self.peers.read().values().map(|peer| peer.view()).collect()
     }
 
     /// Both links to every peer, for metrics.
-    pub fn links(&self) -> Vec<PeerLinkSample> {
+    pub(crate) fn links(&self) -> Vec<PeerLinkSample> {
         let peers = self.peers.read();
         let of = |peer: &Arc<Peer>| {
             [
@@ -483,13 +483,13 @@ impl Transport {
 
     /// The round trip of each consensus link that is up, by the peer's name. The pings of a message
     /// link wait behind its messages.
-    pub fn round_trips(&self) -> BTreeMap<String, Duration> {
+    pub(crate) fn round_trips(&self) -> BTreeMap<String, Duration> {
         let of = |peer: &Arc<Peer>| Some((peer.name.clone(), peer.consensus.round_trip.get()?));
         self.peers.read().values().filter_map(of).collect()
     }
 
     /// Stops dialing non-members that have been silent for `NON_MEMBER_MS_MAX`.
-    pub fn forget_non_members(&self, members: &BTreeSet<NodeId>) {
+    pub(crate) fn forget_non_members(&self, members: &BTreeSet<NodeId>) {
         let is_gone = |peer: &Peer| !members.contains(&peer.id) && peer.is_gone(NON_MEMBER_MS_MAX);
         if self.peers.read().values().any(|peer| is_gone(peer)) {
             self.peers.write().retain(|_, peer| {
@@ -506,7 +506,7 @@ impl Transport {
         }
     }
 
-    pub fn name_of(&self, node: NodeId) -> Option<String> {
+    pub(crate) fn name_of(&self, node: NodeId) -> Option<String> {
         self.peer(node).map(|peer| peer.name.clone())
     }
 
@@ -529,19 +529,19 @@ impl Transport {
     }
 
     /// This process's random id.
-    pub fn process(&self) -> u64 {
+    pub(crate) fn process(&self) -> u64 {
         self.process
     }
 
     /// The protocol version negotiated with a peer. 0 before the first handshake.
-    pub fn version(&self, node: NodeId) -> u16 {
+    pub(crate) fn version(&self, node: NodeId) -> u16 {
         self.peer(node)
             .and_then(|peer| peer.who())
             .map_or(0, |who| who.version)
     }
 
     /// Whether this process has completed a handshake with the peer.
-    pub fn has_met(&self, node: NodeId) -> bool {
+    pub(crate) fn has_met(&self, node: NodeId) -> bool {
         self.version(node) > 0
     }
 
@@ -555,19 +555,19 @@ impl Transport {
 
     /// The number of seeds that may be other nodes. A seed counts until this node finds itself
     /// there. The advertised address never counts, because a node behind NAT may not reach it.
-    pub fn other_seeds(&self) -> usize {
+    pub(crate) fn other_seeds(&self) -> usize {
         self.seeds
             .load(Ordering::Relaxed)
             .saturating_sub(self.own_seeds.load(Ordering::Relaxed))
     }
 
     /// Whether the cluster's DNS name resolves only to this node.
-    pub fn resolves_to_self_only(&self) -> bool {
+    pub(crate) fn resolves_to_self_only(&self) -> bool {
         self.resolves_to_self.load(Ordering::Acquire)
     }
 
     /// The cluster id of a peer that shares the secret but belongs to another cluster.
-    pub fn foreign_cluster(&self) -> Option<&str> {
+    pub(crate) fn foreign_cluster(&self) -> Option<&str> {
         self.foreign_cluster.get().map(String::as_str)
     }
 
@@ -598,7 +598,7 @@ impl Transport {
     }
 
     #[cfg(test)]
-    pub fn is_direct(&self) -> bool {
+    pub(crate) fn is_direct(&self) -> bool {
         self.peers
             .read()
             .values()
@@ -610,7 +610,7 @@ impl Transport {
     }
 
     /// Peers of the previous release to which a link is not encrypted.
-    pub fn plain_peers(&self) -> Vec<String> {
+    pub(crate) fn plain_peers(&self) -> Vec<String> {
         let is_plain = |peer: &&Arc<Peer>| peer.messages.is_plain() || peer.consensus.is_plain();
         self.peers
             .read()

@@ -8,7 +8,7 @@ const PAUSE_MS: u64 = 300;
 
 /// Tracks since when this process has run without a pause.
 #[derive(Default)]
-pub struct Pauses(Mutex<Option<Run>>);
+pub(crate) struct Pauses(Mutex<Option<Run>>);
 
 #[derive(Clone, Copy)]
 struct Run {
@@ -24,7 +24,7 @@ impl Run {
 
 impl Pauses {
     /// Records that the process runs. Must be called several times per `PAUSE_MS`.
-    pub fn tick(&self, now_ms: u64) {
+    pub(crate) fn tick(&self, now_ms: u64) {
         let mut run = self.0.lock();
         let since_ms = run
             .filter(|run| run.lasts(now_ms))
@@ -36,7 +36,7 @@ impl Pauses {
     }
 
     /// Time since the last pause ended. 0 if the next tick is overdue.
-    pub fn running_ms(&self, now_ms: u64) -> u64 {
+    pub(crate) fn running_ms(&self, now_ms: u64) -> u64 {
         self.0
             .lock()
             .filter(|run| run.lasts(now_ms))

@@ -44,7 +44,7 @@ pub(super) struct Peer {
 }
 
 impl Peer {
-    pub fn new(id: NodeId, name: &str, address: &str) -> Self {
+    pub(crate) fn new(id: NodeId, name: &str, address: &str) -> Self {
         Self {
             id,
             name: name.to_owned(),
@@ -62,7 +62,7 @@ impl Peer {
         }
     }
 
-    pub fn add_address(&self, address: &str) {
+    pub(crate) fn add_address(&self, address: &str) {
         let mut addresses = self.addresses.lock();
         if !addresses.iter().any(|known| known == address) {
             addresses.push(address.to_owned());
@@ -73,13 +73,13 @@ impl Peer {
     }
 
     /// The address for the n-th attempt, and whether it is the one that worked last.
-    pub fn address(&self, attempt: usize) -> (String, bool) {
+    pub(crate) fn address(&self, attempt: usize) -> (String, bool) {
         let addresses = self.addresses.lock();
         let at = attempt % addresses.len();
         (addresses[at].clone(), at == 0)
     }
 
-    pub fn address_worked(&self, address: &str) {
+    pub(crate) fn address_worked(&self, address: &str) {
         let mut addresses = self.addresses.lock();
         if let Some(at) = addresses.iter().position(|known| known == address) {
             addresses[..=at].rotate_right(1);
@@ -88,7 +88,7 @@ impl Peer {
 
     /// Makes a hint the first address. It replaces the previous hint, which would only delay
     /// dialing.
-    pub fn hint_worked(&self, address: SocketAddr) {
+    pub(crate) fn hint_worked(&self, address: SocketAddr) {
         let address = address.to_string();
         let mut hinted = self.hinted.lock();
         if !self.addresses.lock().contains(&address) {
@@ -104,20 +104,20 @@ impl Peer {
         self.address_worked(&address);
     }
 
-    pub fn link(&self, class: Class) -> &Link {
+    pub(crate) fn link(&self, class: Class) -> &Link {
         match class {
             Class::Consensus => &self.consensus,
             Class::Messages | Class::Relay => &self.messages,
         }
     }
 
-    pub fn met(&self, who: Introduction) {
+    pub(crate) fn met(&self, who: Introduction) {
         *self.who.lock() = Some(who);
         self.record_contact();
     }
 
     /// Makes this the peer's current message connection. Returns false if a newer one exists.
-    pub fn takes_over(&self, turn: Turn) -> bool {
+    pub(crate) fn takes_over(&self, turn: Turn) -> bool {
         let mut newest = self.turn.lock();
         let is_newer = match *newest {
             Some((process, number)) if process == turn.0 => turn.1 > number,
@@ -131,19 +131,19 @@ impl Peer {
     }
 
     /// Whether this is still the peer's newest message connection.
-    pub fn is_newest(&self, turn: Turn) -> bool {
+    pub(crate) fn is_newest(&self, turn: Turn) -> bool {
         *self.turn.lock() == Some(turn)
     }
 
-    pub fn who(&self) -> Option<Introduction> {
+    pub(crate) fn who(&self) -> Option<Introduction> {
         self.who.lock().clone()
     }
 
-    pub fn record_contact(&self) {
+    pub(crate) fn record_contact(&self) {
         self.contact_ms.store(monotonic_ms(), Ordering::Relaxed);
     }
 
-    pub fn silent_ms(&self) -> Option<u64> {
+    pub(crate) fn silent_ms(&self) -> Option<u64> {
         match self.contact_ms.load(Ordering::Relaxed) {
             0 => None,
             record_contact => Some(monotonic_ms().saturating_sub(record_contact)),
@@ -151,7 +151,7 @@ impl Peer {
     }
 
     /// Whether the peer has no connection and has been silent for `for_ms`.
-    pub fn is_gone(&self, for_ms: u64) -> bool {
+    pub(crate) fn is_gone(&self, for_ms: u64) -> bool {
         let connected = self.messages.is_up()
             || self.consensus.is_up()
             || self.dialed_in.load(Ordering::Relaxed) > 0;
@@ -163,14 +163,14 @@ impl Peer {
     }
 
     /// Whether the peer is connected and had contact within `ms`.
-    pub fn is_active(&self, ms: u64) -> bool {
+    pub(crate) fn is_active(&self, ms: u64) -> bool {
         let connected = self.messages.is_up()
             || self.consensus.is_up()
             || self.dialed_in.load(Ordering::Relaxed) > 0;
         connected && self.silent_ms().is_some_and(|silent| silent < ms)
     }
 
-    pub fn view(&self) -> PeerView {
+    pub(crate) fn view(&self) -> PeerView {
         let who = self.who();
         PeerView {
             id: self.id,

@@ -18,7 +18,7 @@ pub(super) struct Pings(Mutex<VecDeque<(u64, Instant)>>);
 
 impl Pings {
     /// Records a ping. Returns false if too many are unanswered, and it must not be sent.
-    pub fn record(&self, now_ms: u64) -> bool {
+    pub(crate) fn record(&self, now_ms: u64) -> bool {
         let mut unanswered = self.0.lock();
         let has_room = unanswered.len() < UNANSWERED_MAX;
         if has_room {
@@ -29,7 +29,7 @@ impl Pings {
 
     /// Records a pong. Returns a time at or after which the peer received a ping, and the round
     /// trip of that ping.
-    pub fn answer(&self) -> Option<(u64, Duration)> {
+    pub(crate) fn answer(&self) -> Option<(u64, Duration)> {
         let (sent_ms, sent) = self.0.lock().pop_front()?;
         Some((sent_ms, sent.elapsed()))
     }
@@ -40,17 +40,17 @@ impl Pings {
 pub(super) struct RoundTrip(Mutex<Option<Duration>>);
 
 impl RoundTrip {
-    pub fn observe(&self, sample: Duration) {
+    pub(crate) fn observe(&self, sample: Duration) {
         let mut smoothed = self.0.lock();
         *smoothed = Some(smoothed.map_or(sample, |before| (before * 7 + sample) / 8));
     }
 
-    pub fn reset(&self) {
+    pub(crate) fn reset(&self) {
         *self.0.lock() = None;
     }
 
     /// `None` until the first pong.
-    pub fn get(&self) -> Option<Duration> {
+    pub(crate) fn get(&self) -> Option<Duration> {
         *self.0.lock()
     }
 }

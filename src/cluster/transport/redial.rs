@@ -16,14 +16,14 @@ pub(super) struct Redial {
 }
 
 impl Redial {
-    pub const FIRST: Self = Self {
+    pub(crate) const FIRST: Self = Self {
         attempt: 0,
         backoff: BACKOFF_MIN,
         was_short: false,
     };
 
     /// Waits after a failed attempt.
-    pub async fn pause(&mut self) {
+    pub(crate) async fn pause(&mut self) {
         self.attempt += 1;
         tokio::time::sleep(self.backoff.mul_f64(0.75 + random::random::<f64>() / 2.0)).await;
         self.backoff = (self.backoff * 2).min(BACKOFF_MAX);
@@ -31,7 +31,7 @@ impl Redial {
 
     /// Returns at once, because a refusal of the next attempt distinguishes a crash from a broken
     /// connection. Only a series of short connections counts as failed attempts.
-    pub async fn connection_ended(&mut self, lasted: Duration) {
+    pub(crate) async fn connection_ended(&mut self, lasted: Duration) {
         let is_short = lasted < BACKOFF_MAX;
         if is_short && self.was_short {
             self.pause().await;

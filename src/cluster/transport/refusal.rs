@@ -24,7 +24,7 @@ pub(super) struct PeerShards {
 }
 
 impl PeerShards {
-    pub fn of(who: &Introduction) -> Self {
+    pub(crate) fn of(who: &Introduction) -> Self {
         Self {
             has_cluster: who.cluster_id.is_some(),
             shards: who.shards,
@@ -34,7 +34,7 @@ impl PeerShards {
     /// Whether a node without data and without a setting takes this number in place of its `own`.
     /// Among such nodes the higher number wins: the default is the lowest, so a higher one is
     /// configured, or the default of an older release.
-    pub fn overrides(self, own: u16) -> bool {
+    pub(crate) fn overrides(self, own: u16) -> bool {
         self.shards > own || (self.has_cluster && self.shards != own)
     }
 }
@@ -58,7 +58,7 @@ pub(super) struct LastRefusal {
 
 impl LastRefusal {
     /// Records the result of an attempt. `None` is a success.
-    pub fn record(&self, address: &str, error: Option<&HandshakeError>, now_ms: u64) {
+    pub(crate) fn record(&self, address: &str, error: Option<&HandshakeError>, now_ms: u64) {
         if let Some(
             HandshakeError::Refused(LinkRefusal::Version { .. })
             | HandshakeError::RefusedByPeer(LinkRefusal::Version { .. }),
@@ -91,14 +91,14 @@ impl LastRefusal {
         }
     }
 
-    pub fn has_incompatible_peer(&self, now_ms: u64) -> bool {
+    pub(crate) fn has_incompatible_peer(&self, now_ms: u64) -> bool {
         self.incompatible_ms
             .lock()
             .is_some_and(|at_ms| now_ms < at_ms + MAX_AGE_MS)
     }
 
     /// Records a peer whose number of shards differs from this node's.
-    pub fn record_shards(&self, peer: PeerShards, now_ms: u64) {
+    pub(crate) fn record_shards(&self, peer: PeerShards, now_ms: u64) {
         let mut other = self.other_shards.lock();
         other.take_if(|other| other.peer < peer || other.at_ms + MAX_AGE_MS <= now_ms);
         let other = other.get_or_insert(OtherShards {
@@ -112,7 +112,7 @@ impl LastRefusal {
     }
 
     /// The decisive one of the recently recorded peers, and when it was first recorded.
-    pub fn peer_shards(&self, now_ms: u64) -> Option<(PeerShards, u64)> {
+    pub(crate) fn peer_shards(&self, now_ms: u64) -> Option<(PeerShards, u64)> {
         let other = self.other_shards.lock();
         other
             .as_ref()
@@ -121,7 +121,7 @@ impl LastRefusal {
     }
 
     /// The address and the reason of a recent refusal.
-    pub fn get(&self, now_ms: u64) -> Option<(String, String)> {
+    pub(crate) fn get(&self, now_ms: u64) -> Option<(String, String)> {
         let last = self.last.lock();
         last.as_ref()
             .filter(|last| now_ms < last.at_ms + MAX_AGE_MS)

@@ -70,7 +70,7 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    pub fn direct((stream, who): (Stream, Introduction)) -> Self {
+    pub(crate) fn direct((stream, who): (Stream, Introduction)) -> Self {
         Self {
             stream,
             who,

@@ -42,7 +42,7 @@ static ANONYMOUS: LazyLock<Result<NodeConfig, rustls::Error>> =
     LazyLock::new(NodeConfig::anonymous);
 
 /// This node's certificate and trust store, which are reloaded when their files change.
-pub struct Tls {
+pub(crate) struct Tls {
     settings: NodeTlsSettings,
     /// A copy, so that no handshake waits while the loader reads files.
     current: RwLock<Current>,
@@ -71,7 +71,7 @@ impl Tls {
     /// # Errors
     ///
     /// Fails if the files are unreadable or unusable for TLS.
-    pub fn load(settings: NodeTlsSettings, node_name: &str) -> Result<Self, TlsError> {
+    pub(crate) fn load(settings: NodeTlsSettings, node_name: &str) -> Result<Self, TlsError> {
         let loader = NodeLoader::start(&settings, node_name, UnixTime::now())?;
         Ok(Self {
             current: RwLock::new(Current::of(&loader)),

@@ -29,12 +29,12 @@ const AWAITED_MS: u64 = 300;
 const OWN_STALL_MS: u64 = 10_000;
 
 /// The age of a missing entry, or of a pending flush, at which a node counts as behind.
-pub fn behind_ms(lease_ms: u64) -> u64 {
+pub(crate) fn behind_ms(lease_ms: u64) -> u64 {
     lease_ms * BEHIND_AFTER / 8
 }
 
 /// Whether some shard's position is below its target.
-pub fn lacks(applied: &[u64], target: &[u64]) -> bool {
+pub(crate) fn lacks(applied: &[u64], target: &[u64]) -> bool {
     applied
         .iter()
         .zip(target)
@@ -43,7 +43,7 @@ pub fn lacks(applied: &[u64], target: &[u64]) -> bool {
 
 /// This node's recent positions, and what its peers last reported.
 #[derive(Debug, Default)]
-pub struct Lag {
+pub(crate) struct Lag {
     /// Oldest first.
     samples: VecDeque<(u64, Vec<u64>)>,
     own_stall_until_ms: u64,
@@ -69,7 +69,7 @@ struct Peer {
 }
 
 impl Lag {
-    pub fn record(&mut self, from: NodeId, request: &LeaseRequest, now_ms: u64) {
+    pub(crate) fn record(&mut self, from: NodeId, request: &LeaseRequest, now_ms: u64) {
         let peer = self.peers.entry(from).or_default();
         if !request.has_served {
             *peer = Peer::default();
@@ -90,14 +90,14 @@ impl Lag {
         }
     }
 
-    pub fn answered(&mut self, by: NodeId, sent_ms: u64) {
+    pub(crate) fn answered(&mut self, by: NodeId, sent_ms: u64) {
         self.peers
             .entry(by)
             .and_modify(|peer| peer.answered_ms = peer.answered_ms.max(Some(sent_ms)));
     }
 
     /// Treats a peer as slow, although it may not be behind yet.
-    pub fn mark_slow(&mut self, id: NodeId, now_ms: u64) {
+    pub(crate) fn mark_slow(&mut self, id: NodeId, now_ms: u64) {
         let mark = |peer: &mut Peer| {
             peer.slow = Some((
                 peer.slow.map_or(now_ms, |(since_ms, _)| since_ms),
@@ -108,7 +108,7 @@ impl Lag {
     }
 
     /// The peers that have answered, each with the time of the newest request that it answered.
-    pub fn answers(&self) -> impl Iterator<Item = (NodeId, u64)> {
+    pub(crate) fn answers(&self) -> impl Iterator<Item = (NodeId, u64)> {
         self.peers
             .iter()
             .filter_map(|(id, peer)| Some((*id, peer.answered_ms?)))
@@ -116,7 +116,7 @@ impl Lag {
 
     /// Records this node's positions, and updates which peers are slow. A silent peer is not slow,
     /// because its reports say nothing about its present state.
-    pub fn sample(&mut self, local: &Local, is_silent: impl Fn(NodeId) -> bool) {
+    pub(crate) fn sample(&mut self, local: &Local, is_silent: impl Fn(NodeId) -> bool) {
         let now_ms = local.now_ms;
         let lease_ms = local.lease_ms;
         self.samples.push_back((now_ms, local.applied.clone()));
@@ -157,7 +157,7 @@ impl Lag {
     }
 
     /// Whether the peer is behind or slow, and so gets no lease and no admission.
-    pub fn is_lagging(&self, id: NodeId, local: &Local) -> bool {
+    pub(crate) fn is_lagging(&self, id: NodeId, local: &Local) -> bool {
         let is_lagging = |peer: &Peer| {
             peer.slow.is_some()
                 || self.is_paused_by_disk(peer, local)
@@ -167,7 +167,7 @@ impl Lag {
     }
 
     /// Whether the peer would delay a group that it led.
-    pub fn is_unfit_to_lead(&self, id: NodeId, local: &Local) -> bool {
+    pub(crate) fn is_unfit_to_lead(&self, id: NodeId, local: &Local) -> bool {
         let due = self.positions_before(behind_ms(local.lease_ms), local);
         self.peers.get(&id).is_some_and(|peer| {
             peer.slow.is_some() || peer.is_disk_slow || lacks(&peer.applied, due)
@@ -175,19 +175,19 @@ impl Lag {
     }
 
     /// Whether the peer serves clients, and is neither silent nor slow.
-    pub fn is_serving(&self, id: NodeId) -> bool {
+    pub(crate) fn is_serving(&self, id: NodeId) -> bool {
         self.peers
             .get(&id)
             .is_some_and(|peer| peer.is_serving && peer.slow.is_none())
     }
 
     /// Whether some peer that is not silent serves clients.
-    pub fn has_serving_peer(&self) -> bool {
+    pub(crate) fn has_serving_peer(&self) -> bool {
         self.peers.values().any(|peer| peer.is_serving)
     }
 
     /// The slow peers, each with the time at which it became slow.
-    pub fn slow(&self) -> impl Iterator<Item = (NodeId, u64)> {
+    pub(crate) fn slow(&self) -> impl Iterator<Item = (NodeId, u64)> {
         self.peers
             .iter()
             .filter_map(|(id, peer)| Some((*id, peer.slow?.0)))

@@ -30,7 +30,7 @@ fn less_drift(ms: u64) -> u64 {
 
 /// The voters of `meta`: one set, or two during a change.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Voters {
+pub(crate) struct Voters {
     pub id: VotersId,
     pub sets: Vec<BTreeSet<NodeId>>,
 }
@@ -47,7 +47,7 @@ impl Voters {
     }
 
     /// Whether a majority of each set `agrees`.
-    pub fn have_majority(&self, agrees: impl Fn(NodeId) -> bool) -> bool {
+    pub(crate) fn have_majority(&self, agrees: impl Fn(NodeId) -> bool) -> bool {
         self.majority_value(|voter| u64::from(agrees(voter))) > 0
     }
 
@@ -62,26 +62,26 @@ impl Voters {
 
 /// The grants that this node holds.
 #[derive(Debug, Default)]
-pub struct Held {
+pub(crate) struct Held {
     until_ms: BTreeMap<NodeId, u64>,
 }
 
 impl Held {
     /// Records a grant for the request that was sent at `sent_ms`.
-    pub fn record(&mut self, by: NodeId, sent_ms: u64, lease_ms: u64) {
+    pub(crate) fn record(&mut self, by: NodeId, sent_ms: u64, lease_ms: u64) {
         let until_ms = self.until_ms.entry(by).or_default();
         *until_ms = sent_ms.saturating_add(less_drift(lease_ms)).max(*until_ms);
     }
 
     /// The end of the lease.
-    pub fn until_ms(&self, voters: &Voters) -> u64 {
+    pub(crate) fn until_ms(&self, voters: &Voters) -> u64 {
         voters.majority_value(|voter| self.until_ms.get(&voter).copied().unwrap_or(0))
     }
 }
 
 /// The grants that this node has given.
 #[derive(Debug)]
-pub struct Given {
+pub(crate) struct Given {
     until_ms: BTreeMap<NodeId, u64>,
     /// No other grant is valid after this time.
     others_until_ms: u64,
@@ -89,14 +89,14 @@ pub struct Given {
 
 impl Given {
     /// The previous process may have given grants that are valid until this time.
-    pub fn new(others_until_ms: u64) -> Self {
+    pub(crate) fn new(others_until_ms: u64) -> Self {
         Self {
             until_ms: BTreeMap::new(),
             others_until_ms,
         }
     }
 
-    pub fn give(&mut self, to: NodeId, now_ms: u64, lease_ms: u64) {
+    pub(crate) fn give(&mut self, to: NodeId, now_ms: u64, lease_ms: u64) {
         let others_until_ms = &mut self.others_until_ms;
         self.until_ms.retain(|_, until_ms| {
             let is_tracked = until_ms.saturating_add(TRACKED_MS) > now_ms;
@@ -111,7 +111,7 @@ impl Given {
     }
 
     /// The end of the last grant to this node.
-    pub fn until_ms(&self, to: NodeId) -> u64 {
+    pub(crate) fn until_ms(&self, to: NodeId) -> u64 {
         self.until_ms
             .get(&to)
             .copied()
@@ -119,18 +119,18 @@ impl Given {
     }
 
     /// For how long this node has held no grant. `None` if it may hold one.
-    pub fn unleased_ms(&self, node: NodeId, now_ms: u64) -> Option<u64> {
+    pub(crate) fn unleased_ms(&self, node: NodeId, now_ms: u64) -> Option<u64> {
         now_ms.checked_sub(self.until_ms(node)).filter(|ms| *ms > 0)
     }
 }
 
 /// Per grantor, a period on this node's clock in which one peer held no grant of it.
 #[derive(Debug, Default)]
-pub struct Gaps(BTreeMap<NodeId, (u64, u64)>);
+pub(crate) struct Gaps(BTreeMap<NodeId, (u64, u64)>);
 
 impl Gaps {
     /// Records a report that was made between `asked_ms` and `answered_ms`.
-    pub fn record(
+    pub(crate) fn record(
         &mut self,
         grantor: NodeId,
         unleased_ms: u64,
@@ -143,7 +143,7 @@ impl Gaps {
     }
 
     /// The latest moment at which the peer provably had no lease.
-    pub fn lapsed_at_ms(&self, voters: &Voters) -> Option<u64> {
+    pub(crate) fn lapsed_at_ms(&self, voters: &Voters) -> Option<u64> {
         let covers = |grantor, at_ms| {
             self.0
                 .get(&grantor)

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::replica::NodeId;
 
 /// One shard's ledger. A waiter `W` is released when all counted peers have applied its index.
-pub struct Ledger<W> {
+pub(crate) struct Ledger<W> {
     applied: BTreeMap<NodeId, u64>,
     /// Waiters by index, each with its start time.
     waiting: BTreeMap<u64, Vec<(u64, W)>>,
@@ -22,7 +22,7 @@ impl<W> Default for Ledger<W> {
 
 impl<W> Ledger<W> {
     /// Adds a waiter. Returns false if all `peers` have already applied the index.
-    pub fn wait(
+    pub(crate) fn wait(
         &mut self,
         index: u64,
         peers: &[NodeId],
@@ -40,18 +40,18 @@ impl<W> Ledger<W> {
     }
 
     /// Records a peer's position. An older report may arrive later over another route.
-    pub fn applied(&mut self, peer: NodeId, index: u64) {
+    pub(crate) fn applied(&mut self, peer: NodeId, index: u64) {
         let known = self.applied.entry(peer).or_default();
         *known = index.max(*known);
     }
 
     /// Resets a restarted peer's position. Indexes can go back after an operator accepts data loss.
-    pub fn forget(&mut self, peer: NodeId) {
+    pub(crate) fn forget(&mut self, peer: NodeId) {
         self.applied.remove(&peer);
     }
 
     /// Removes and returns the waiters whose index all `peers` have applied.
-    pub fn release(&mut self, peers: &[NodeId]) -> Vec<W> {
+    pub(crate) fn release(&mut self, peers: &[NodeId]) -> Vec<W> {
         if self.waiting.is_empty() {
             return Vec::new();
         }
@@ -68,7 +68,7 @@ impl<W> Ledger<W> {
     }
 
     /// The peers that block the first waiter that started at or before `since_ms`.
-    pub fn late(&self, peers: &[NodeId], since_ms: u64) -> Vec<NodeId> {
+    pub(crate) fn late(&self, peers: &[NodeId], since_ms: u64) -> Vec<NodeId> {
         let Some((index, _)) = self
             .waiting
             .iter()
@@ -88,7 +88,7 @@ impl<W> Ledger<W> {
     }
 
     /// The index that all `peers` have applied.
-    pub fn floor(&self, peers: &[NodeId]) -> u64 {
+    pub(crate) fn floor(&self, peers: &[NodeId]) -> u64 {
         peers
             .iter()
             .map(|peer| self.of(*peer))

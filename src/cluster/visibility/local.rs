@@ -9,7 +9,7 @@ use super::lease::Voters;
 
 /// A snapshot of this node's state.
 #[derive(Debug, Clone, Default)]
-pub struct Local {
+pub(crate) struct Local {
     pub id: NodeId,
     pub now_ms: u64,
     pub incarnation: Incarnation,
@@ -38,7 +38,7 @@ pub struct Local {
 }
 
 impl Local {
-    pub fn is_dead(&self, node: NodeId, incarnation: Incarnation) -> bool {
+    pub(crate) fn is_dead(&self, node: NodeId, incarnation: Incarnation) -> bool {
         self.members.get(&node).is_some_and(|(last, is_alive)| {
             *last > incarnation || (*last == incarnation && !is_alive)
         })

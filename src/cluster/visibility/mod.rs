@@ -11,13 +11,13 @@
 //! and it has caught up (`round`). `tracker` combines these parts, and this module shares its
 //! results between threads.
 
-pub mod lag;
-pub mod lease;
+pub(crate) mod lag;
+pub(crate) mod lease;
 mod ledger;
-pub mod local;
+pub(crate) mod local;
 mod peers;
 mod round;
-pub mod tracker;
+pub(crate) mod tracker;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -39,12 +39,12 @@ use ledger::Ledger;
 use tracker::Tracker;
 
 /// A command that is not applied everywhere within this time is not acknowledged.
-pub const EVERYWHERE_MAX: Duration = Duration::from_secs(10);
+pub(crate) const EVERYWHERE_MAX: Duration = Duration::from_secs(10);
 /// A healthy peer applies a command within this time.
 const LATE_MS: u64 = 100;
 
 /// Tracks what peers have applied, and the acknowledgements that wait for them.
-pub struct Visibility {
+pub(crate) struct Visibility {
     pub own: NodeId,
     pub transport: Option<Arc<Transport>>,
     /// The index that this node has applied and published, per shard.
@@ -89,7 +89,7 @@ impl Tracked {
 }
 
 impl Visibility {
-    pub fn new(own: NodeId, shards: u16, transport: Option<Arc<Transport>>) -> Self {
+    pub(crate) fn new(own: NodeId, shards: u16, transport: Option<Arc<Transport>>) -> Self {
         Self {
             own,
             transport,
@@ -114,7 +114,7 @@ impl Visibility {
 
     /// Resolves when all counted peers have applied the entry, which this node must have applied.
     /// Only a node that serves knows all peers that do, so it also waits for that.
-    pub async fn everywhere(&self, shard: ShardId, index: u64) {
+    pub(crate) async fn everywhere(&self, shard: ShardId, index: u64) {
         loop {
             let resumed = self.resumed.notified();
             if self.is_stale() {
@@ -152,7 +152,7 @@ impl Visibility {
     }
 
     /// Whether `everywhere` would resolve at once.
-    pub fn is_everywhere(&self, shard: ShardId, index: u64) -> bool {
+    pub(crate) fn is_everywhere(&self, shard: ShardId, index: u64) -> bool {
         let floor = |ledger: &Mutex<Ledger<_>>| ledger.lock().floor(&self.counted.read());
         !self.is_stale()
             && self
@@ -161,7 +161,7 @@ impl Visibility {
                 .is_some_and(|ledger| floor(ledger) >= index)
     }
 
-    pub fn counts_disconnected_peer(&self) -> bool {
+    pub(crate) fn counts_disconnected_peer(&self) -> bool {
         let counted = Arc::clone(&self.counted.read());
         self.transport
             .as_ref()
@@ -183,7 +183,7 @@ impl Visibility {
 
     /// Records that the local replica has applied and published entries up to `index`, and notifies
     /// `origins`.
-    pub fn applied_here(&self, shard: ShardId, index: u64, origins: &[NodeId]) {
+    pub(crate) fn applied_here(&self, shard: ShardId, index: u64, origins: &[NodeId]) {
         if let Some(applied) = self.applied.get(usize::from(shard.0)) {
             applied.fetch_max(index, Ordering::AcqRel);
         }
@@ -193,7 +193,7 @@ impl Visibility {
             .for_each(|origin| self.send_applied(*origin, Progress::Applied { shard, index }));
     }
 
-    pub fn peer_applied(&self, peer: NodeId, shard: ShardId, index: u64) {
+    pub(crate) fn peer_applied(&self, peer: NodeId, shard: ShardId, index: u64) {
         let Some(ledger) = self.ledgers.get(usize::from(shard.0)) else {
             return;
         };
@@ -207,7 +207,7 @@ impl Visibility {
     }
 
     /// The counted peers that have delayed an acknowledgement for `LATE_MS`.
-    pub fn late_peers(&self, now_ms: u64) -> Vec<NodeId> {
+    pub(crate) fn late_peers(&self, now_ms: u64) -> Vec<NodeId> {
         let counted = Arc::clone(&self.counted.read());
         let since_ms = now_ms.saturating_sub(LATE_MS);
         let late: BTreeSet<NodeId> = self
@@ -219,23 +219,23 @@ impl Visibility {
     }
 
     /// Whether this incarnation has completed the catch-up of its round.
-    pub fn is_caught_up(&self, incarnation: Incarnation) -> bool {
+    pub(crate) fn is_caught_up(&self, incarnation: Incarnation) -> bool {
         self.transport.is_none() || self.serving.load(Ordering::Acquire) == incarnation
     }
 
     /// Whether this node may lack acknowledged commands, because it was paused, is partitioned or
     /// lags.
-    pub fn is_stale(&self) -> bool {
+    pub(crate) fn is_stale(&self) -> bool {
         self.transport.is_some() && monotonic_ms() > self.serves_until_ms.load(Ordering::Acquire)
     }
 
     /// How often a peer that had served clients was excluded.
-    pub fn excluded_total(&self) -> u64 {
+    pub(crate) fn excluded_total(&self) -> u64 {
         self.excluded_total.load(Ordering::Relaxed)
     }
 
     /// Returns false if the link is down or full, or the peer's protocol lacks the message.
-    pub fn send(&self, to: NodeId, progress: Progress) -> bool {
+    pub(crate) fn send(&self, to: NodeId, progress: Progress) -> bool {
         self.transport
             .as_ref()
             .is_some_and(|transport| transport.send_progress(to, progress))
@@ -244,7 +244,7 @@ impl Visibility {
     /// Whether this node's position may release a peer's acknowledgements. While messages to the
     /// peer may be getting lost, it would acknowledge a subscription that local publishes cannot
     /// reach.
-    pub fn is_link_whole(&self, to: NodeId) -> bool {
+    pub(crate) fn is_link_whole(&self, to: NodeId) -> bool {
         !self
             .transport
             .as_ref()
@@ -252,19 +252,19 @@ impl Visibility {
     }
 
     /// Reports this node's position, if the link is whole.
-    pub fn send_applied(&self, to: NodeId, progress: Progress) {
+    pub(crate) fn send_applied(&self, to: NodeId, progress: Progress) {
         if self.is_link_whole(to) {
             self.send(to, progress);
         }
     }
 
     /// Reads the tracker as of its last update.
-    pub fn read<R>(&self, read: impl FnOnce(&Tracker) -> R) -> R {
+    pub(crate) fn read<R>(&self, read: impl FnOnce(&Tracker) -> R) -> R {
         read(&self.tracked.lock().tracker)
     }
 
     /// Changes the tracker. Its new results are in force on return.
-    pub fn change<R>(&self, change: impl FnOnce(&mut Tracker) -> R) -> R {
+    pub(crate) fn change<R>(&self, change: impl FnOnce(&mut Tracker) -> R) -> R {
         let mut tracked = self.tracked.lock();
         let result = change(&mut tracked.tracker);
         // Peers first, because acknowledgements may rely on them as soon as this node serves.

@@ -14,7 +14,7 @@ use super::local::Local;
 
 /// One incarnation of a peer.
 #[derive(Debug, Default)]
-pub struct Peer {
+pub(crate) struct Peer {
     pub incarnation: Incarnation,
     /// If this node learned of the incarnation from the peer: an index of `meta` that covers its
     /// registration. 0 once the local replica lists it.
@@ -39,25 +39,25 @@ pub struct Peer {
 impl Peer {
     /// Records that the peer knows this incarnation. An earlier exclusion is void, because the peer
     /// may have resumed since.
-    pub fn knows_this_node(&mut self, now_ms: u64) {
+    pub(crate) fn knows_this_node(&mut self, now_ms: u64) {
         if !std::mem::replace(&mut self.awaits_admission, true) && !self.has_ended {
             self.counted_ms = Some(now_ms);
         }
     }
 
     /// Records that the peer's rounds before this one have ended.
-    pub fn begins_round(&mut self, round: u64) {
+    pub(crate) fn begins_round(&mut self, round: u64) {
         if round > self.round {
             self.counted_ms = None;
         }
     }
 
     /// Whether the peer was admitted to this round, and is still counted.
-    pub fn is_admitted(&self, round: u64) -> bool {
+    pub(crate) fn is_admitted(&self, round: u64) -> bool {
         self.counted_ms.is_some() && self.round == round
     }
 
-    pub fn admit(&mut self, round: u64, now_ms: u64) {
+    pub(crate) fn admit(&mut self, round: u64, now_ms: u64) {
         assert!(
             !self.has_ended,
             "an incarnation that has ended is never admitted"
@@ -68,7 +68,7 @@ impl Peer {
         }
     }
 
-    pub fn lapsed(&mut self, at_ms: u64) {
+    pub(crate) fn lapsed(&mut self, at_ms: u64) {
         self.lapsed_ms = Some(at_ms);
         self.counted_ms = self.counted_ms.filter(|counted_ms| at_ms < *counted_ms);
     }
@@ -80,7 +80,7 @@ impl Peer {
 
     /// Whether the peer does not serve, and cannot resume without this node's admission. A peer
     /// that does not know this node must have had no lease since `recent_ms`.
-    pub fn has_stopped(&self, recent_ms: u64) -> bool {
+    pub(crate) fn has_stopped(&self, recent_ms: u64) -> bool {
         self.counted_ms.is_none()
             && (self.has_ended || self.awaits_admission || self.lapsed_ms >= Some(recent_ms))
     }
@@ -88,7 +88,7 @@ impl Peer {
 
 /// The peers of one incarnation of this node.
 #[derive(Debug, Default)]
-pub struct Peers {
+pub(crate) struct Peers {
     pub all: BTreeMap<NodeId, Peer>,
     /// How many of their incarnations have died.
     pub deaths: u64,
@@ -98,7 +98,7 @@ pub struct Peers {
 
 impl Peers {
     /// Follows `meta`.
-    pub fn update(&mut self, local: &Local) {
+    pub(crate) fn update(&mut self, local: &Local) {
         if local.is_registered && !self.is_registered {
             // These peers may have served all along.
             self.all
@@ -126,7 +126,7 @@ impl Peers {
     }
 
     /// Returns the entry of the request's incarnation, if that is registered and alive.
-    pub fn on_request(
+    pub(crate) fn on_request(
         &mut self,
         from: NodeId,
         request: &LeaseRequest,
@@ -187,7 +187,7 @@ impl Peers {
     }
 
     /// The peers that acknowledgements wait for.
-    pub fn counted(&self) -> impl Iterator<Item = NodeId> {
+    pub(crate) fn counted(&self) -> impl Iterator<Item = NodeId> {
         self.all
             .iter()
             .filter(|(_, peer)| peer.counted_ms.is_some())
@@ -195,7 +195,7 @@ impl Peers {
     }
 
     /// Records that an incarnation will never serve again.
-    pub fn end(&mut self, id: NodeId, incarnation: Incarnation) {
+    pub(crate) fn end(&mut self, id: NodeId, incarnation: Incarnation) {
         self.all
             .get_mut(&id)
             .into_iter()
@@ -204,7 +204,7 @@ impl Peers {
     }
 
     /// The peers whose admission this node needs.
-    pub fn live(&self) -> impl Iterator<Item = (NodeId, Incarnation)> {
+    pub(crate) fn live(&self) -> impl Iterator<Item = (NodeId, Incarnation)> {
         self.all
             .iter()
             .filter(|(_, peer)| !peer.is_dead)

@@ -15,7 +15,7 @@ use super::peers::Peers;
 
 /// The present round of one incarnation.
 #[derive(Debug)]
-pub struct Round {
+pub(crate) struct Round {
     pub number: u64,
     /// The end of the lease. 0 until the round has one.
     lease_until_ms: u64,
@@ -30,7 +30,7 @@ pub struct Round {
 }
 
 impl Round {
-    pub fn first(now_ms: u64) -> Self {
+    pub(crate) fn first(now_ms: u64) -> Self {
         Self {
             number: 1,
             lease_until_ms: 0,
@@ -42,7 +42,7 @@ impl Round {
     }
 
     /// Sets the end of the lease. Starts the next round if the lease has lapsed, even briefly.
-    pub fn set_lease(&mut self, until_ms: u64, now_ms: u64) {
+    pub(crate) fn set_lease(&mut self, until_ms: u64, now_ms: u64) {
         if self.has_lease() && now_ms > self.lease_until_ms.min(until_ms) {
             self.number += 1;
             self.paused_ms = self.paused_ms.or(Some(now_ms));
@@ -51,12 +51,12 @@ impl Round {
         self.lease_until_ms = if now_ms > until_ms { 0 } else { until_ms };
     }
 
-    pub fn has_lease(&self) -> bool {
+    pub(crate) fn has_lease(&self) -> bool {
         self.lease_until_ms > 0
     }
 
     /// The time until which the node may serve, or 0.
-    pub fn serves_until_ms(&self) -> u64 {
+    pub(crate) fn serves_until_ms(&self) -> u64 {
         if self.paused_ms.is_some() {
             0
         } else {
@@ -65,7 +65,7 @@ impl Round {
     }
 
     /// Records a peer's admission. Only the first one counts, so that the target does not move.
-    pub fn admitted(
+    pub(crate) fn admitted(
         &mut self,
         (by, incarnation): (NodeId, Incarnation),
         round: u64,
@@ -76,23 +76,23 @@ impl Round {
         }
     }
 
-    pub fn is_admitted_by(&self, peer: NodeId, incarnation: Incarnation) -> bool {
+    pub(crate) fn is_admitted_by(&self, peer: NodeId, incarnation: Incarnation) -> bool {
         self.admissions
             .get(&peer)
             .is_some_and(|(known, _)| *known == incarnation)
     }
 
-    pub fn needs_barrier(&self, peers: &Peers) -> bool {
+    pub(crate) fn needs_barrier(&self, peers: &Peers) -> bool {
         self.paused_ms.is_some() && self.has_lease() && self.covered_deaths < Some(peers.deaths)
     }
 
     /// Records a barrier that was submitted when this many deaths were known.
-    pub fn passed_barrier(&mut self, deaths: u64) {
+    pub(crate) fn passed_barrier(&mut self, deaths: u64) {
         self.covered_deaths = self.covered_deaths.max(Some(deaths));
     }
 
     /// Ends the catch-up if it is complete.
-    pub fn advance(&mut self, peers: &Peers, applied: &[u64]) {
+    pub(crate) fn advance(&mut self, peers: &Peers, applied: &[u64]) {
         if self.paused_ms.is_none() {
             // The dead peers waited for this node until their end.
             self.covered_deaths = Some(peers.deaths);

@@ -18,7 +18,7 @@ const INJECTED_CATCH_UP_MS: u64 = 2_000;
 
 /// This node's lease and round, its grants, and its view of the peers.
 #[derive(Debug)]
-pub struct Tracker {
+pub(crate) struct Tracker {
     own: NodeId,
     /// The state of the last update.
     local: Local,
@@ -41,7 +41,7 @@ pub struct Tracker {
 }
 
 impl Tracker {
-    pub fn new(own: NodeId) -> Self {
+    pub(crate) fn new(own: NodeId) -> Self {
         Self {
             own,
             local: Local::default(),
@@ -60,7 +60,7 @@ impl Tracker {
     }
 
     /// Takes this node's present state. Must precede every other change.
-    pub fn update(&mut self, local: Local) {
+    pub(crate) fn update(&mut self, local: Local) {
         let now_ms = local.now_ms;
         assert!(
             now_ms >= self.local.now_ms && local.incarnation >= self.local.incarnation,
@@ -118,16 +118,16 @@ impl Tracker {
         self.local.is_registered && self.resigned < self.local.incarnation
     }
 
-    pub fn incarnation(&self) -> Incarnation {
+    pub(crate) fn incarnation(&self) -> Incarnation {
         self.local.incarnation
     }
 
-    pub fn is_serving(&self) -> bool {
+    pub(crate) fn is_serving(&self) -> bool {
         self.serves_until_ms() > 0
     }
 
     /// The time until which this node may serve, or 0.
-    pub fn serves_until_ms(&self) -> u64 {
+    pub(crate) fn serves_until_ms(&self) -> u64 {
         let is_late = |paused_ms| self.local.now_ms - paused_ms > INJECTED_CATCH_UP_MS;
         if is_serving_fault(ServingFault::CatchUpEndsByTimer)
             && self.is_active()
@@ -140,43 +140,43 @@ impl Tracker {
 
     /// Since when the clients of this incarnation have been paused. `None` if it serves, has not
     /// served yet or has ended.
-    pub fn paused_ms(&self) -> Option<u64> {
+    pub(crate) fn paused_ms(&self) -> Option<u64> {
         self.round
             .paused_ms
             .filter(|_| self.round.has_served && self.is_active())
     }
 
     /// Whether the peers would let this node serve. It registers only then.
-    pub fn has_grants(&self) -> bool {
+    pub(crate) fn has_grants(&self) -> bool {
         self.held.until_ms(&self.local.voters) >= self.local.now_ms
     }
 
     /// Whether the catch-up can make progress.
-    pub fn is_catching_up(&self) -> bool {
+    pub(crate) fn is_catching_up(&self) -> bool {
         self.round.paused_ms.is_some() && self.round.has_lease()
     }
 
     /// Ends the service of this incarnation for good.
-    pub fn resign(&mut self) {
+    pub(crate) fn resign(&mut self) {
         self.resigned = self.local.incarnation;
         self.refresh();
     }
 
     /// Ends the round, so that the peers need not wait for the lease to lapse. The next one begins
     /// two leases later. By then the peers have found out whether this node lags.
-    pub fn withdraw(&mut self) {
+    pub(crate) fn withdraw(&mut self) {
         self.withdrawn_until_ms = self.local.now_ms + 2 * self.local.lease_ms;
         self.refresh();
     }
 
     /// The barrier to submit, as the incarnation and the deaths that it covers.
-    pub fn wanted_barrier(&self) -> Option<(Incarnation, u64)> {
+    pub(crate) fn wanted_barrier(&self) -> Option<(Incarnation, u64)> {
         self.round
             .needs_barrier(&self.peers)
             .then_some((self.local.incarnation, self.peers.deaths))
     }
 
-    pub fn passed_barrier(&mut self, (incarnation, deaths): (Incarnation, u64)) {
+    pub(crate) fn passed_barrier(&mut self, (incarnation, deaths): (Incarnation, u64)) {
         if incarnation == self.local.incarnation {
             self.round.passed_barrier(deaths);
             self.refresh();
@@ -184,7 +184,7 @@ impl Tracker {
     }
 
     /// This node's phase, as reported to a peer.
-    pub fn phase(&self, to: NodeId) -> Phase {
+    pub(crate) fn phase(&self, to: NodeId) -> Phase {
         if self.resigned >= self.local.incarnation {
             Phase::Ended
         } else if !self.local.is_registered {
@@ -205,7 +205,7 @@ impl Tracker {
         }
     }
 
-    pub fn request(&self, to: NodeId, is_link_whole: bool) -> LeaseRequest {
+    pub(crate) fn request(&self, to: NodeId, is_link_whole: bool) -> LeaseRequest {
         let local = &self.local;
         let is_suspect = |id: &NodeId| self.given.until_ms(*id) < local.now_ms + local.lease_ms / 2;
         LeaseRequest {
@@ -226,7 +226,7 @@ impl Tracker {
 
     /// Answers a request. The caller fills in the positions of an admission, once acknowledgements
     /// wait for the peer.
-    pub fn on_request(&mut self, from: NodeId, request: &LeaseRequest) -> LeaseReply {
+    pub(crate) fn on_request(&mut self, from: NodeId, request: &LeaseRequest) -> LeaseReply {
         self.lag.record(from, request, self.local.now_ms);
         let ignores_lag = is_serving_fault(ServingFault::LaggingNodeNotExcluded);
         let is_lagging = self.lag.is_lagging(from, &self.local) && !ignores_lag;
@@ -280,7 +280,7 @@ impl Tracker {
         }
     }
 
-    pub fn on_reply(&mut self, from: NodeId, reply: LeaseReply) {
+    pub(crate) fn on_reply(&mut self, from: NodeId, reply: LeaseReply) {
         let now_ms = self.local.now_ms;
         if reply.to != self.local.incarnation || reply.sent_ms > now_ms {
             return;
@@ -318,7 +318,7 @@ impl Tracker {
     }
 
     /// Samples the lag of the peers, and excludes those whose lease has lapsed.
-    pub fn tick(&mut self, is_silent: impl Fn(NodeId) -> bool) {
+    pub(crate) fn tick(&mut self, is_silent: impl Fn(NodeId) -> bool) {
         self.lag.sample(&self.local, is_silent);
         self.find_lapses();
     }
@@ -347,32 +347,32 @@ impl Tracker {
 
     /// The peers that stay behind, each with the time at which that was found. Empty while this
     /// node is paused.
-    pub fn slow_peers(&self) -> Vec<(NodeId, u64)> {
+    pub(crate) fn slow_peers(&self) -> Vec<(NodeId, u64)> {
         let judges = self.is_serving() && !is_serving_fault(ServingFault::LaggingNodeNotExcluded);
         self.lag.slow().filter(|_| judges).collect()
     }
 
     /// Stops renewing the lease of a leader that a majority finds congested.
-    pub fn mark_slow(&mut self, peer: NodeId) {
+    pub(crate) fn mark_slow(&mut self, peer: NodeId) {
         self.lag.mark_slow(peer, self.local.now_ms);
     }
 
     /// See [`Lag::answers`].
-    pub fn answers(&self) -> Vec<(NodeId, u64)> {
+    pub(crate) fn answers(&self) -> Vec<(NodeId, u64)> {
         self.lag.answers().collect()
     }
 
     /// See [`Lag::is_serving`].
-    pub fn is_peer_serving(&self, peer: NodeId) -> bool {
+    pub(crate) fn is_peer_serving(&self, peer: NodeId) -> bool {
         self.lag.is_serving(peer)
     }
 
-    pub fn has_serving_peer(&self) -> bool {
+    pub(crate) fn has_serving_peer(&self) -> bool {
         self.lag.has_serving_peer()
     }
 
     /// Whether a node, which may be this one, lags or has a slow disk.
-    pub fn is_lagging(&self, node: NodeId) -> bool {
+    pub(crate) fn is_lagging(&self, node: NodeId) -> bool {
         if node == self.own {
             return self.local.is_disk_slow;
         }
@@ -380,7 +380,7 @@ impl Tracker {
     }
 
     /// Whether the peer has said that this incarnation will never serve again.
-    pub fn has_ended(&self, node: NodeId, incarnation: Incarnation) -> bool {
+    pub(crate) fn has_ended(&self, node: NodeId, incarnation: Incarnation) -> bool {
         self.peers
             .all
             .get(&node)
@@ -389,7 +389,12 @@ impl Tracker {
 
     /// Stops admitting an incarnation, so that `leader` can declare it dead. Returns false if it
     /// may be serving.
-    pub fn condemn(&mut self, node: NodeId, incarnation: Incarnation, leader: LeaderId) -> bool {
+    pub(crate) fn condemn(
+        &mut self,
+        node: NodeId,
+        incarnation: Incarnation,
+        leader: LeaderId,
+    ) -> bool {
         let local = &self.local;
         let Some(peer) = self
             .peers
@@ -408,7 +413,7 @@ impl Tracker {
         has_stopped
     }
 
-    pub fn is_condemned(&self, node: NodeId, incarnation: Incarnation) -> bool {
+    pub(crate) fn is_condemned(&self, node: NodeId, incarnation: Incarnation) -> bool {
         self.condemned.contains_key(&(node, incarnation))
     }
 }

@@ -3,7 +3,7 @@
 
 pub use jsonwebtoken::Algorithm;
 
-pub const ALGORITHMS: [Algorithm; 12] = {
+pub(crate) const ALGORITHMS: [Algorithm; 12] = {
     use Algorithm::*;
     [
         HS256, HS384, HS512, RS256, RS384, RS512, PS256, PS384, PS512, ES256, ES384, EdDSA,

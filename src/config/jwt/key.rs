@@ -63,7 +63,7 @@ impl fmt::Debug for Material {
 
 impl Material {
     /// Returns the algorithms that this type of key supports.
-    pub fn algorithms(&self) -> &'static [Algorithm] {
+    pub(crate) fn algorithms(&self) -> &'static [Algorithm] {
         match self {
             Self::Secret(_) => &[A::HS256, A::HS384, A::HS512],
             Self::Rsa { .. } => &[A::RS256, A::RS384, A::RS512, A::PS256, A::PS384, A::PS512],

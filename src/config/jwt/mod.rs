@@ -13,8 +13,9 @@ use super::rbac::Template;
 use super::read_bounded;
 use super::settings::Secret;
 
+pub(crate) use algorithm::ALGORITHMS;
 pub(crate) use algorithm::algorithm_name;
-pub use algorithm::{ALGORITHMS, Algorithm, algorithm_named};
+pub use algorithm::{Algorithm, algorithm_named};
 pub use key::{Key, Material};
 
 /// `<security><authentication><jwt>`.
@@ -142,7 +143,7 @@ impl Loaded {
 }
 
 impl KeySources {
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.files().is_empty() && self.secret.is_none()
     }
 

@@ -10,7 +10,7 @@ use super::template::Template;
 use crate::mqtt::topic_filter;
 
 /// The maximum number of permissions in a token.
-pub const PERMISSIONS_MAX: usize = 100;
+pub(crate) const PERMISSIONS_MAX: usize = 100;
 /// Bytes in a topic filter, including its placeholders.
 const TOPIC_LEN_MAX: usize = 1024;
 

@@ -25,7 +25,7 @@ use super::limits::CREDENTIALS_SIZE_MAX;
 use super::read_bounded;
 
 /// The name of the extension's folder inside the extensions directory.
-pub const FOLDER: &str = "hivemq-file-rbac-extension";
+pub(crate) const FOLDER: &str = "hivemq-file-rbac-extension";
 
 /// The root elements of the two files.
 pub(super) const ROOTS: [&str; 2] = [extension::ROOT, credentials::ROOT];

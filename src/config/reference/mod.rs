@@ -23,7 +23,7 @@ use crate::schema::{Schema, Section};
 use crate::sections::environment::{Effect, VARIABLES};
 
 /// The command that regenerates the reference pages in `docs/`.
-pub const COMMAND: &str = "make reference";
+pub(crate) const COMMAND: &str = "make reference";
 
 /// A chapter that the caller appends to the reference.
 pub struct AddedChapter {

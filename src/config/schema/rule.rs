@@ -129,12 +129,16 @@ impl Rule {
     }
 
     /// A decimal number above 0.
-    pub fn rate(path: &str, description: impl Into<String>) -> Self {
+    pub(crate) fn rate(path: &str, description: impl Into<String>) -> Self {
         Self::new(path, Kind::Rate, description)
     }
 
     /// A decimal number in `range`.
-    pub fn decimal(path: &str, range: RangeInclusive<f64>, description: impl Into<String>) -> Self {
+    pub(crate) fn decimal(
+        path: &str,
+        range: RangeInclusive<f64>,
+        description: impl Into<String>,
+    ) -> Self {
         Self::new(
             path,
             Kind::Decimal(*range.start(), *range.end()),
@@ -166,7 +170,7 @@ impl Rule {
     }
 
     /// The path of a file or directory. [`View::file`](super::View::file) validates it.
-    pub fn file(path: &str, description: impl Into<String>) -> Self {
+    pub(crate) fn file(path: &str, description: impl Into<String>) -> Self {
         Self::text(path, description).format("path")
     }
 
@@ -266,7 +270,7 @@ impl Rule {
     }
 
     /// Reports the notice only if the flag at this full path is on.
-    pub fn when(self, flag: &'static str) -> Self {
+    pub(crate) fn when(self, flag: &'static str) -> Self {
         Self {
             notice: self.notice.map(|notice| Notice {
                 when: Some(flag),

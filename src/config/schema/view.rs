@@ -176,7 +176,7 @@ impl<'a> View<'a> {
 
     /// Reads this element as a [`Rule::file`]. A relative path starts at the directory of the
     /// configuration file or, if only that has such a file, at HiveMQ's home folder.
-    pub fn file(&self) -> Option<PathBuf> {
+    pub(crate) fn file(&self) -> Option<PathBuf> {
         let text = self.content().or(self.default())?;
         if text.len() <= FILE_PATH_LEN_MAX && !text.contains(char::is_control) {
             return Some(self.resolve(text));
@@ -271,7 +271,7 @@ impl<'a> View<'a> {
     }
 
     /// Returns the element's line, or that of its nearest ancestor in the file.
-    pub fn line(&self) -> u32 {
+    pub(crate) fn line(&self) -> u32 {
         self.line
     }
 

@@ -30,7 +30,7 @@ pub struct AuthenticationSettings {
 }
 
 impl AuthenticationSettings {
-    pub fn has_authenticator(&self) -> bool {
+    pub(crate) fn has_authenticator(&self) -> bool {
         !self.is_off() || !self.others.is_empty()
     }
 
@@ -40,7 +40,7 @@ impl AuthenticationSettings {
     }
 
     /// Whether a client can pass through all authenticators without a decision.
-    pub fn may_pass(&self) -> bool {
+    pub(crate) fn may_pass(&self) -> bool {
         match &self.file_rbac {
             Some(rbac) => rbac.listener_names.is_some() || rbac.next_instead_of_fail,
             // Without File RBAC behind it, JWT refuses a client that has no token.

@@ -25,7 +25,7 @@ const STRATEGIES: &[(&str, SharedStrategy); 3] = &[
 ];
 
 impl SharedStrategy {
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         word(STRATEGIES, &self)
     }
 }

@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+#[cfg(test)]
 use p12_keystore::{
     Certificate as Pkcs12Certificate, KeyStore, KeyStoreEntry, PrivateKey, PrivateKeyChain,
 };
@@ -34,7 +35,8 @@ impl Ca {
         Self::with(name, None, |_| {})
     }
 
-    pub fn intermediate(&self, name: &str) -> Self {
+    #[cfg(test)]
+    pub(crate) fn intermediate(&self, name: &str) -> Self {
         Self::with(name, Some(self), |_| {})
     }
 
@@ -154,7 +156,8 @@ impl Identity {
         format!("{}{}", self.certificate.pem(), self.key.serialize_pem())
     }
 
-    pub fn pkcs12(&self, password: &str, more: &[&Certificate]) -> Vec<u8> {
+    #[cfg(test)]
+    pub(crate) fn pkcs12(&self, password: &str, more: &[&Certificate]) -> Vec<u8> {
         let certificates = [&self.certificate].into_iter().chain(more.iter().copied());
         let certificates: Vec<_> = certificates
             .map(|c| Pkcs12Certificate::from_der(c.der()).unwrap())

@@ -24,7 +24,6 @@ use tokio_rustls::rustls::{
     AlertDescription, CertificateError, ClientConfig, DigitallySignedStruct, DistinguishedName,
     RootCertStore, ServerConfig, SignatureScheme,
 };
-use x509_parser::prelude::{FromDer, X509Certificate};
 
 use super::legacy::{LegacyVerifier, Usage};
 use super::server::{self, Resumption};
@@ -321,7 +320,7 @@ impl fmt::Display for Fault {
 
 impl Material {
     /// Verifies this node's certificate as a peer with the same trust store would.
-    pub fn own_fault(&self, settings: &TlsSettings, now: UnixTime) -> Option<Fault> {
+    pub(crate) fn own_fault(&self, settings: &TlsSettings, now: UnixTime) -> Option<Fault> {
         let (provider, _) = server::provider(settings);
         let verifier = PeerVerifier::new(settings, self, provider).ok()?;
         let (own, chain) = self.identity.cert.split_first()?;
@@ -333,17 +332,10 @@ impl Material {
     }
 
     /// Returns the DNS names and IP addresses in this node's certificate.
-    pub fn own_names(&self) -> Vec<String> {
+    pub(crate) fn own_names(&self) -> Vec<String> {
         self.identity
             .cert
             .first()
             .map_or_else(Vec::new, |own| names::of(own))
-    }
-
-    /// Returns the expiry of this node's certificate as a Unix timestamp.
-    pub fn own_end_s(&self) -> Option<i64> {
-        let own = self.identity.cert.first()?;
-        let (_, certificate) = X509Certificate::from_der(own).ok()?;
-        Some(certificate.validity().not_after.timestamp())
     }
 }

@@ -48,7 +48,7 @@ impl Resumption {
     }
 
     /// Disables resumption.
-    pub fn none() -> Self {
+    pub(crate) fn none() -> Self {
         Self {
             sessions: Arc::new(NoServerSessionStorage {}),
             tickets: None,

@@ -32,7 +32,7 @@ pub(super) struct Granted {
 }
 
 impl Granted {
-    pub fn add(&mut self, filter: &str, is_at_most_once: bool) {
+    pub(crate) fn add(&mut self, filter: &str, is_at_most_once: bool) {
         if is_at_most_once {
             self.at_most_once.push(identifier(filter));
         } else {
@@ -41,7 +41,7 @@ impl Granted {
     }
 
     /// Whether a copy is for a QoS 0 subscription, and one with a higher QoS gets another.
-    pub fn has_better_copy(&self, topic: &str, identifiers: &[u32]) -> bool {
+    pub(crate) fn has_better_copy(&self, topic: &str, identifiers: &[u32]) -> bool {
         matches!(identifiers, [only] if self.at_most_once.contains(only))
             && (self.higher.iter()).any(|filter| topic_filter::matches(filter, topic))
     }
@@ -54,7 +54,7 @@ pub(super) struct Copies(Option<(Message, Vec<u32>)>);
 impl Copies {
     /// A copy with a higher QoS than the first does not count, because it must be stored with that
     /// QoS.
-    pub fn is_copy(&mut self, message: &Message, identifiers: &[u32]) -> bool {
+    pub(crate) fn is_copy(&mut self, message: &Message, identifiers: &[u32]) -> bool {
         if identifiers.is_empty() || identifiers.len() > IDENTIFIERS_LEN_MAX {
             self.0 = None;
             return false;

@@ -23,7 +23,7 @@ const COMPLETED_MAX: usize = 10_000;
 pub(super) struct Shared(Arc<Mutex<Exchanges>>);
 
 impl Shared {
-    pub fn lock(&self) -> MutexGuard<'_, Exchanges> {
+    pub(crate) fn lock(&self) -> MutexGuard<'_, Exchanges> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -65,7 +65,7 @@ pub(super) struct Incoming {
 }
 
 impl Incoming {
-    pub fn of(publish: &Publish) -> Option<Self> {
+    pub(crate) fn of(publish: &Publish) -> Option<Self> {
         let id = publish
             .packet_id
             .filter(|_| publish.qos == QoS::ExactlyOnce)?;
@@ -91,7 +91,7 @@ pub(super) struct Exchanges {
 impl Exchanges {
     /// Prepares for a new connection. `sends_qos_2` says whether it can carry outgoing QoS 2
     /// messages.
-    pub fn connected(&mut self, address: &str, is_resumed: bool, sends_qos_2: bool) {
+    pub(crate) fn connected(&mut self, address: &str, is_resumed: bool, sends_qos_2: bool) {
         if !is_resumed {
             self.stored.clear();
         }
@@ -130,12 +130,12 @@ impl Exchanges {
             .count()
     }
 
-    pub fn has_interrupted(&self) -> bool {
+    pub(crate) fn has_interrupted(&self) -> bool {
         self.count(&[Stage::Interrupted]) > 0
     }
 
     /// Forgets the messages before `oldest`, which have left the queue.
-    pub fn forget_before(&mut self, oldest: u64) {
+    pub(crate) fn forget_before(&mut self, oldest: u64) {
         self.completed = self.completed.split_off(&oldest);
         for exchange in &mut self.open {
             if exchange.stage == Stage::Interrupted
@@ -148,7 +148,7 @@ impl Exchanges {
 
     /// Decides about the next message. The remote session holds at most `held_max` messages without
     /// a PUBREL.
-    pub fn step(&mut self, position: Option<u64>, qos: QoS, held_max: usize) -> Step {
+    pub(crate) fn step(&mut self, position: Option<u64>, qos: QoS, held_max: usize) -> Step {
         if position.is_some_and(|position| self.completed.contains(&position)) {
             return Step::Skip;
         }
@@ -190,7 +190,7 @@ impl Exchanges {
         Step::Wait
     }
 
-    pub fn sent(&mut self, id: PacketId, position: Option<u64>) {
+    pub(crate) fn sent(&mut self, id: PacketId, position: Option<u64>) {
         debug_assert!(
             IDS.contains(&id.get()),
             "a resumed session releases only the reserved identifiers"
@@ -206,7 +206,7 @@ impl Exchanges {
     }
 
     /// Handles a PUBREC. Returns true if it refuses the message.
-    pub fn is_refused_by(&mut self, id: PacketId, code: ReasonCode) -> bool {
+    pub(crate) fn is_refused_by(&mut self, id: PacketId, code: ReasonCode) -> bool {
         let is_awaited = |exchange: &&mut Exchange| {
             exchange.id == id && matches!(exchange.stage, Stage::Sent | Stage::Resent)
         };
@@ -226,7 +226,7 @@ impl Exchanges {
     }
 
     /// The identifiers that need a PUBREL now.
-    pub fn take_releases(&mut self) -> Vec<PacketId> {
+    pub(crate) fn take_releases(&mut self) -> Vec<PacketId> {
         let mut ids = Vec::new();
         for exchange in self
             .open
@@ -240,7 +240,7 @@ impl Exchanges {
     }
 
     /// Handles a PUBCOMP. Returns false if none was expected.
-    pub fn complete(&mut self, id: PacketId) -> bool {
+    pub(crate) fn complete(&mut self, id: PacketId) -> bool {
         let Some(index) = self
             .open
             .iter()
@@ -257,7 +257,7 @@ impl Exchanges {
 
     /// The identifier alone is not enough, because a remote broker that has lost its state uses it
     /// for a new message.
-    pub fn is_repeated(&mut self, incoming: Incoming, dup: bool) -> bool {
+    pub(crate) fn is_repeated(&mut self, incoming: Incoming, dup: bool) -> bool {
         let is_repeated = dup && self.stored.get(&incoming.id) == Some(&incoming.hash);
         if !is_repeated {
             self.stored.remove(&incoming.id);
@@ -265,12 +265,12 @@ impl Exchanges {
         is_repeated
     }
 
-    pub fn mark_stored(&mut self, incoming: Incoming) {
+    pub(crate) fn mark_stored(&mut self, incoming: Incoming) {
         self.stored.insert(incoming.id, incoming.hash);
     }
 
     /// Handles a PUBREL.
-    pub fn release_incoming(&mut self, id: PacketId) {
+    pub(crate) fn release_incoming(&mut self, id: PacketId) {
         self.stored.remove(&id);
     }
 }

@@ -27,7 +27,7 @@ pub(super) enum Held {
 
 impl Held {
     /// The reason for the metric, and a text for the log.
-    pub fn explain(self) -> (LeftOut, &'static str) {
+    pub(crate) fn explain(self) -> (LeftOut, &'static str) {
         match self {
             Self::Excluded => (
                 LeftOut::Excluded,
@@ -56,7 +56,7 @@ pub(super) struct Forwarding {
 }
 
 impl Forwarding {
-    pub fn new(bridge: Arc<Bridge>, cluster_id: &str) -> Self {
+    pub(crate) fn new(bridge: Arc<Bridge>, cluster_id: &str) -> Self {
         Self {
             identity: xxh3_64(format!("{cluster_id}/{}", bridge.name).as_bytes()),
             bridge,
@@ -64,7 +64,7 @@ impl Forwarding {
     }
 
     /// The packet for the remote broker, without a Packet Identifier.
-    pub fn outbound(&self, message: &Message, now_ms: u64) -> Result<Publish, Held> {
+    pub(crate) fn outbound(&self, message: &Message, now_ms: u64) -> Result<Publish, Held> {
         let route = Route::find(&self.bridge.outbound, &message.topic).ok_or(Held::Excluded)?;
         let topic = route.map(&message.topic).ok_or(Held::InvalidTopic)?;
         // An add-on message copies the properties of the message that it reports, but is a new one.
@@ -101,7 +101,12 @@ impl Forwarding {
     }
 
     /// The local message for a packet of the remote broker.
-    pub fn inbound(&self, publish: Publish, origin: Origin, now_ms: u64) -> Result<Message, Held> {
+    pub(crate) fn inbound(
+        &self,
+        publish: Publish,
+        origin: Origin,
+        now_ms: u64,
+    ) -> Result<Message, Held> {
         let route = Route::find(&self.bridge.inbound, &publish.topic).ok_or(Held::Excluded)?;
         let is_allowed = |topic: &ByteString| {
             !topic_name::is_reserved(topic) || is_named_by(&self.bridge.dollar_filters, topic)

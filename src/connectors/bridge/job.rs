@@ -42,7 +42,7 @@ pub(super) struct Outcome {
 }
 
 impl Job {
-    pub fn new(
+    pub(crate) fn new(
         packets: VecDeque<(usize, Publish)>,
         positions: Vec<u64>,
         verdicts: Vec<Verdict>,
@@ -67,18 +67,18 @@ impl Job {
         }
     }
 
-    pub fn after_given_up(self, given_up: u32) -> Self {
+    pub(crate) fn after_given_up(self, given_up: u32) -> Self {
         Self { given_up, ..self }
     }
 
     /// Whether the remote broker has accepted a later message than this unacknowledged one.
-    pub fn is_overtaken(&self, index: usize) -> bool {
+    pub(crate) fn is_overtaken(&self, index: usize) -> bool {
         Some(index) < self.last_accepted
     }
 
     /// For how many intervals without an acknowledgement the job may hold up queued messages. It
     /// doubles with each attempt, because the remote broker may only be slow.
-    pub fn stalled_intervals_max(&self, has_overtaken: bool) -> u32 {
+    pub(crate) fn stalled_intervals_max(&self, has_overtaken: bool) -> u32 {
         if has_overtaken || self.positions.is_empty() {
             STALLED_INTERVALS
         } else if self.packets.is_empty() {
@@ -89,7 +89,7 @@ impl Job {
         }
     }
 
-    pub fn reject_overtaken(&mut self, index: usize) {
+    pub(crate) fn reject_overtaken(&mut self, index: usize) {
         if let Some(verdict) = self.outcome.verdicts.get_mut(index) {
             *verdict = Verdict::Rejected {
                 reason: DropReason::InternalError,
@@ -99,26 +99,26 @@ impl Job {
     }
 
     /// The queue position and the QoS of the next packet.
-    pub fn peek(&self) -> Option<(Option<u64>, QoS)> {
+    pub(crate) fn peek(&self) -> Option<(Option<u64>, QoS)> {
         self.packets
             .front()
             .map(|(index, publish)| (self.position(*index), publish.qos))
     }
 
-    pub fn position(&self, index: usize) -> Option<u64> {
+    pub(crate) fn position(&self, index: usize) -> Option<u64> {
         self.positions.get(index).copied()
     }
 
-    pub fn next_packet(&mut self) -> Option<(usize, Publish)> {
+    pub(crate) fn next_packet(&mut self) -> Option<(usize, Publish)> {
         self.packets.pop_front()
     }
 
     /// The unsent messages stay queued.
-    pub fn stop_sending(&mut self) {
+    pub(crate) fn stop_sending(&mut self) {
         self.packets.clear();
     }
 
-    pub fn sent(&mut self, index: usize, has_packet_id: bool) {
+    pub(crate) fn sent(&mut self, index: usize, has_packet_id: bool) {
         self.ends_with_qos_0 = !has_packet_id;
         if has_packet_id {
             self.unacknowledged += 1;
@@ -128,18 +128,18 @@ impl Job {
     }
 
     /// Returns true once, if a PINGREQ must follow the last message.
-    pub fn take_ping(&mut self) -> bool {
+    pub(crate) fn take_ping(&mut self) -> bool {
         self.packets.is_empty()
             && self.ends_with_qos_0
             && !std::mem::replace(&mut self.has_pinged, true)
     }
 
-    pub fn pings_answered(&mut self) {
+    pub(crate) fn pings_answered(&mut self) {
         self.is_ping_answered = self.has_pinged;
         self.confirm_last();
     }
 
-    pub fn acknowledged(&mut self, index: usize, code: ReasonCode) {
+    pub(crate) fn acknowledged(&mut self, index: usize, code: ReasonCode) {
         self.unacknowledged = self.unacknowledged.saturating_sub(1);
         if !code.is_error() {
             self.last_accepted = self.last_accepted.max(Some(index));
@@ -150,13 +150,13 @@ impl Job {
     }
 
     /// Applies the code of a DISCONNECT, if it can only mean one message.
-    pub fn reject_if_alone(&mut self, code: ReasonCode) {
+    pub(crate) fn reject_if_alone(&mut self, code: ReasonCode) {
         if self.outcome.verdicts == [Verdict::Retry] && self.packets.is_empty() {
             self.answered(0, code);
         }
     }
 
-    pub fn answered(&mut self, index: usize, code: ReasonCode) {
+    pub(crate) fn answered(&mut self, index: usize, code: ReasonCode) {
         let detail = || {
             format!(
                 "the remote broker does not take the message: {}",
@@ -179,21 +179,21 @@ impl Job {
                 self.packets.clear();
                 self.outcome
                     .failure
-                    .get_or_insert_with(|| (refusal::cause_of(code), detail()));
+                    .get_or_insert_with(|| (refusal::cause_of_code(code), detail()));
             }
         }
     }
 
-    pub fn is_answered(&self) -> bool {
+    pub(crate) fn is_answered(&self) -> bool {
         self.packets.is_empty() && self.unacknowledged == 0 && self.unconfirmed.is_empty()
     }
 
-    pub fn finish(self) {
+    pub(crate) fn finish(self) {
         _ = self.reply.send(self.outcome);
     }
 
     /// The connection has ended.
-    pub fn abort(mut self, cause: Cause, reason: String) {
+    pub(crate) fn abort(mut self, cause: Cause, reason: String) {
         // These messages show that only the unacknowledged ones hang.
         if self.is_ping_answered && cause == Cause::TimedOut {
             self.confirm_before(usize::MAX);

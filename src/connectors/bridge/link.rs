@@ -112,7 +112,7 @@ pub(super) struct Link {
 }
 
 impl Link {
-    pub fn new(
+    pub(crate) fn new(
         forwarding: Arc<Forwarding>,
         publisher: Publisher,
         reporter: Arc<OnceLock<Reporter>>,
@@ -151,7 +151,7 @@ impl Link {
     }
 
     /// Serves the connection until it fails.
-    pub async fn run(
+    pub(crate) async fn run(
         mut self,
         connected: Connected,
         changes: Changes,
@@ -510,7 +510,7 @@ impl Link {
             }
             Packet::Disconnect(disconnect) => {
                 let code = disconnect.reason_code;
-                self.ending = refusal::cause_of(code);
+                self.ending = refusal::cause_of_code(code);
                 if self.ending == Cause::Refused && self.in_flight.values().any(Option::is_none) {
                     // The notification may be what it refuses.
                     self.ending = Cause::Unclear;

@@ -50,7 +50,7 @@ struct Mark {
 impl Crossing<'_> {
     /// Whether the message has crossed in this direction before, perhaps under a shorter topic, or
     /// is about to return to where it came from.
-    pub fn has_come_round(&self, properties: &UserProperties) -> bool {
+    pub(crate) fn has_come_round(&self, properties: &UserProperties) -> bool {
         let marks: Vec<&str> = properties
             .iter()
             .filter(|(name, _)| &**name == NAME)
@@ -77,7 +77,7 @@ impl Crossing<'_> {
     }
 
     /// The mark for a message that gets the topic `destination`.
-    pub fn mark(&self, destination: &str) -> ByteString {
+    pub(crate) fn mark(&self, destination: &str) -> ByteString {
         let direction = if self.is_inbound() { 'i' } else { 'o' };
         let stem = self.stem();
         let stem_hash = self.stem_hash(stem);

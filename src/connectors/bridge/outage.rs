@@ -14,7 +14,7 @@ pub(super) struct Outage {
 }
 
 impl Outage {
-    pub fn new(since_ms: u64, limit: Option<u32>) -> Self {
+    pub(crate) fn new(since_ms: u64, limit: Option<u32>) -> Self {
         Self {
             since_ms,
             room: limit,
@@ -23,7 +23,7 @@ impl Outage {
     }
 
     /// Counts a message from before the connection, and returns whether it is within the limit.
-    pub fn admits(&mut self, position: u64, received_at_ms: u64, qos: QoS) -> bool {
+    pub(crate) fn admits(&mut self, position: u64, received_at_ms: u64, qos: QoS) -> bool {
         let Some(room) = &mut self.room else {
             return true;
         };

@@ -20,7 +20,7 @@ pub(super) fn rejection(code: ReasonCode) -> Option<DropReason> {
 }
 
 /// The meaning of the code of a DISCONNECT, or of a PUBACK that is no rejection.
-pub(super) fn cause_of(code: ReasonCode) -> Cause {
+pub(super) fn cause_of_code(code: ReasonCode) -> Cause {
     use ReasonCode::{
         MessageRateTooHigh, NotAuthorized, QuotaExceeded, ServerBusy, ServerShuttingDown,
         ServerUnavailable, SessionTakenOver,
@@ -43,19 +43,19 @@ pub(super) struct Discouraged {
 }
 
 impl Discouraged {
-    pub fn new(version: ProtocolVersion) -> Self {
+    pub(crate) fn new(version: ProtocolVersion) -> Self {
         Self {
             checks_topic: true,
             checks_properties: version.is_v5(),
         }
     }
 
-    pub fn is_in(&self, message: &Message) -> bool {
+    pub(crate) fn is_in(&self, message: &Message) -> bool {
         (self.checks_topic && has_discouraged(&message.topic))
             || (self.checks_properties && is_in_properties(message))
     }
 
-    pub fn accepted(&mut self, message: &Message) {
+    pub(crate) fn accepted(&mut self, message: &Message) {
         self.checks_topic &= !has_discouraged(&message.topic);
         self.checks_properties &= !is_in_properties(message);
     }
@@ -103,7 +103,7 @@ mod tests {
                 _ => (false, Cause::Unclear),
             };
             assert_eq!(
-                (rejection(code).is_some(), cause_of(code)),
+                (rejection(code).is_some(), cause_of_code(code)),
                 (is_final, cause),
                 "{code:?}"
             );

@@ -58,7 +58,7 @@ struct Page {
 }
 
 impl Source {
-    pub fn new(client: InternalClient, bridge: Arc<Bridge>) -> Self {
+    pub(crate) fn new(client: InternalClient, bridge: Arc<Bridge>) -> Self {
         let name = bridge.connector_name();
         Self {
             client,
@@ -69,7 +69,7 @@ impl Source {
     }
 
     /// The first queued position after `after`.
-    pub fn next_queued(&self, after: u64) -> Option<u64> {
+    pub(crate) fn next_queued(&self, after: u64) -> Option<u64> {
         let node = self.client.node();
         let read = node.cluster()?.read(node.shard_of(&self.queue), |state| {
             state.read_queue(&self.queue, after, 1)
@@ -163,7 +163,7 @@ pub(super) struct Resend {
 }
 
 impl Resend {
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self {
             next: Cursor::default(),
             page: VecDeque::new(),
@@ -180,7 +180,7 @@ impl Resend {
 
     /// Starts again after an attempt to connect. The pass continues if one of its messages may have
     /// ended the last connection, because it would otherwise never get past that message.
-    pub fn reconnected(&mut self, is_connected: bool) {
+    pub(crate) fn reconnected(&mut self, is_connected: bool) {
         if !(std::mem::take(&mut self.has_broken) && is_connected) {
             *self = Self::new();
         }
@@ -188,14 +188,14 @@ impl Resend {
 
     /// Whether this pass reads the topic of a retained message from before the connection after it
     /// was stored.
-    pub fn covers(&self, item: &Item) -> bool {
+    pub(crate) fn covers(&self, item: &Item) -> bool {
         self.began.is_none_or(|(end, opened_ms)| {
             item.id.position < end && item.message.received_at_ms < opened_ms
         })
     }
 
     /// Takes the topics out of the page for which the queue is about to send a later message.
-    pub fn supersede(&mut self, batch: &[Item]) {
+    pub(crate) fn supersede(&mut self, batch: &[Item]) {
         if self.page.is_empty() {
             return;
         }
@@ -208,7 +208,7 @@ impl Resend {
     }
 
     /// The messages to send now, which may be none. `None` if the pass is complete or must wait.
-    pub async fn next_batch(
+    pub(crate) async fn next_batch(
         &mut self,
         source: &Source,
         opened_ms: u64,
@@ -249,7 +249,7 @@ impl Resend {
 
     /// Applies the result of the last batch, and returns a reason and a text for each message that
     /// is left out.
-    pub fn record(
+    pub(crate) fn record(
         &mut self,
         verdicts: &[Verdict],
         failure: Option<&(Cause, String)>,

@@ -98,20 +98,20 @@ pub(super) enum Offline {
 }
 
 impl Offline {
-    pub fn discards(self, packet: &Publish) -> bool {
+    pub(crate) fn discards(self, packet: &Publish) -> bool {
         self == Self::Discard || (self == Self::DiscardQos0 && packet.qos == QoS::AtMostOnce)
     }
 }
 
 impl Bridge {
-    pub fn sends_qos_2(&self) -> bool {
+    pub(crate) fn sends_qos_2(&self) -> bool {
         self.outbound
             .iter()
             .any(|route| route.max_qos == QoS::ExactlyOnce)
     }
 
     /// The name of the bridge among all connectors.
-    pub fn connector_name(&self) -> String {
+    pub(crate) fn connector_name(&self) -> String {
         format!("bridge/{}", self.name)
     }
 }

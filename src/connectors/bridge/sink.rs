@@ -136,7 +136,7 @@ impl Running {
 }
 
 impl BridgeSink {
-    pub fn new(
+    pub(crate) fn new(
         bridge: Arc<Bridge>,
         client: InternalClient,
         reporter: Arc<OnceLock<Reporter>>,

@@ -18,17 +18,17 @@ pub(super) struct Stability {
 
 impl Stability {
     /// How long the connection must stay idle before the next write.
-    pub fn idle_time(&self) -> Option<Duration> {
+    pub(crate) fn idle_time(&self) -> Option<Duration> {
         self.must_idle.then_some(self.idle_time)
     }
 
-    pub fn idled(&mut self, has_ended: bool) {
+    pub(crate) fn idled(&mut self, has_ended: bool) {
         self.must_idle = false;
         self.has_ended_idle = has_ended;
     }
 
     /// The connection has ended during a single message. Returns whether that may be the cause.
-    pub fn ended_during_message(&mut self) -> bool {
+    pub(crate) fn ended_during_message(&mut self) -> bool {
         self.idle_time = (self.idle_time * 2).clamp(IDLE_TIME.0, IDLE_TIME.1);
         self.must_idle = true;
         !std::mem::take(&mut self.has_ended_idle)

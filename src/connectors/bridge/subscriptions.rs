@@ -108,7 +108,7 @@ pub(super) struct Subscriptions {
 }
 
 impl Subscriptions {
-    pub fn new(client: InternalClient, bridge: Arc<Bridge>) -> Self {
+    pub(crate) fn new(client: InternalClient, bridge: Arc<Bridge>) -> Self {
         let mut wanted: Vec<SubscriptionRequest> = Vec::new();
         for route in &bridge.inbound {
             let options = SubscriptionOptions {
@@ -135,7 +135,7 @@ impl Subscriptions {
     }
 
     /// Stores all filters as unconfirmed.
-    pub async fn before_connect(&mut self) -> Result<(), String> {
+    pub(crate) async fn before_connect(&mut self) -> Result<(), String> {
         for _ in 0..SAVE_ATTEMPTS {
             if self.stored.is_none() {
                 let Some(checkpoint) = self.client.checkpoint(&self.bridge.connector_name()) else {
@@ -159,11 +159,11 @@ impl Subscriptions {
     }
 
     /// Call this after a CONNECT that got no answer.
-    pub fn forget(&mut self) {
+    pub(crate) fn forget(&mut self) {
         self.known.forget();
     }
 
-    pub fn connected(&mut self, address: &str, is_session_present: bool) -> Changes {
+    pub(crate) fn connected(&mut self, address: &str, is_session_present: bool) -> Changes {
         let remote = &self.bridge.remote;
         let session = xxh3_64(
             format!(
@@ -197,7 +197,7 @@ impl Subscriptions {
     }
 
     /// Stores the result of the changes. If that fails, the next connection subscribes again.
-    pub async fn answered(&mut self, refused: &[String]) {
+    pub(crate) async fn answered(&mut self, refused: &[String]) {
         self.unrecorded.clear();
         if self.is_tracked() {
             self.known.confirm(&self.wanted, refused);

@@ -5,7 +5,7 @@ use troupemq_mqtt::{QoS, UserProperties, topic_filter, topic_name};
 
 /// One direction of a `<topic>` element.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Route {
+pub(crate) struct Route {
     /// The filter on the source broker.
     pub filter: String,
     /// The share name for the subscription on the remote broker.
@@ -22,17 +22,17 @@ pub struct Route {
 
 impl Route {
     /// Returns the first route that takes `topic`.
-    pub fn find<'a>(routes: &'a [Self], topic: &str) -> Option<&'a Self> {
+    pub(crate) fn find<'a>(routes: &'a [Self], topic: &str) -> Option<&'a Self> {
         routes.iter().find(|route| route.takes(topic))
     }
 
-    pub fn takes(&self, topic: &str) -> bool {
+    pub(crate) fn takes(&self, topic: &str) -> bool {
         let matches = |filter: &String| topic_filter::matches(filter, topic);
         matches(&self.filter) && !self.excludes.iter().any(matches)
     }
 
     /// The topic on the other broker, or `None` if it would be invalid.
-    pub fn map(&self, topic: &str) -> Option<ByteString> {
+    pub(crate) fn map(&self, topic: &str) -> Option<ByteString> {
         // `a/#` also matches `a`, which lacks the last character of the prefix `a/`.
         let (prefix, rest) = match topic.strip_prefix(&self.source_prefix) {
             Some(rest) => (self.destination_prefix.as_str(), rest),
@@ -44,7 +44,7 @@ impl Route {
 
     /// A filter for the topics on the other broker. It has `#` from the first level with a
     /// placeholder.
-    pub fn destination_filter(&self) -> String {
+    pub(crate) fn destination_filter(&self) -> String {
         let mut filter = self.destination_prefix.clone();
         if self.destination == Destination::default() {
             return filter
@@ -69,7 +69,7 @@ impl Route {
     }
 
     /// The filter as it is sent in SUBSCRIBE.
-    pub fn subscription(&self) -> String {
+    pub(crate) fn subscription(&self) -> String {
         self.share.as_ref().map_or_else(
             || self.filter.clone(),
             |share| format!("$share/{share}/{}", self.filter),
@@ -80,7 +80,7 @@ impl Route {
 /// A topic pattern in HiveMQ's syntax. `{#}` is the whole source topic, `{2}` its second level,
 /// `{2-4}` a range of levels and `{2-#}` all levels from the second.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Destination(Vec<Vec<Piece>>);
+pub(crate) struct Destination(Vec<Vec<Piece>>);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Piece {
@@ -97,7 +97,7 @@ impl Default for Destination {
 
 impl Destination {
     /// Returns `None` for a wildcard or a malformed placeholder. `\{` is a literal brace.
-    pub fn parse(pattern: &str) -> Option<Self> {
+    pub(crate) fn parse(pattern: &str) -> Option<Self> {
         pattern
             .split('/')
             .map(pieces)

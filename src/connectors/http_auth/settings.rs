@@ -60,7 +60,7 @@ const WITHOUT_PERMISSIONS: &[(&str, bool); 2] = &[("NONE", false), ("ALL", true)
 
 impl HttpAuthSettings {
     /// Whether the service is asked about topics.
-    pub fn authorizes(&self) -> bool {
+    pub(crate) fn authorizes(&self) -> bool {
         self.authorize.is_some()
     }
 

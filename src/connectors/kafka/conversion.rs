@@ -11,7 +11,7 @@ const STRING_LEN_MAX: usize = 65_535;
 
 /// How the records of one mapping become messages.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Conversion {
+pub(crate) struct Conversion {
     pub topics: Vec<Template>,
     pub payload: Option<Template>,
     pub qos: Option<Template>,
@@ -26,7 +26,7 @@ pub struct Conversion {
 
 /// Why a record yields no message.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Skip {
+pub(crate) enum Skip {
     #[error(transparent)]
     Unresolved(#[from] Unresolved),
     #[error(
@@ -39,7 +39,7 @@ pub enum Skip {
 
 impl Skip {
     /// The value of the metric label `reason`.
-    pub fn label(&self) -> &'static str {
+    pub(crate) fn label(&self) -> &'static str {
         match self {
             Self::Unresolved(_) => "missing_value",
             Self::Topic => "invalid_topic",
@@ -50,7 +50,7 @@ impl Skip {
 
 impl Conversion {
     /// Builds one message for each MQTT topic. An error applies to its topic only.
-    pub fn apply(
+    pub(crate) fn apply(
         &self,
         fields: &Fields<'_>,
         headers: UserProperties,
@@ -160,21 +160,21 @@ fn field<T>(
 
 /// Returns the bytes as an MQTT string. Control characters are refused, because many clients
 /// disconnect when they receive one.
-pub fn string(bytes: &[u8]) -> Option<ByteString> {
+pub(crate) fn string(bytes: &[u8]) -> Option<ByteString> {
     let text = std::str::from_utf8(bytes).ok()?;
     (text.len() <= STRING_LEN_MAX && !text.contains('\0') && !codec::has_discouraged(text))
         .then(|| text.into())
 }
 
-pub fn is_publishable(topic: &str) -> bool {
+pub(crate) fn is_publishable(topic: &str) -> bool {
     topic_name::is_valid(topic) && !topic_name::is_reserved(topic)
 }
 
-pub fn parse_qos(text: &str) -> Option<QoS> {
+pub(crate) fn parse_qos(text: &str) -> Option<QoS> {
     QoS::from_bits(text.parse().ok()?)
 }
 
-pub fn parse_flag(text: &str) -> Option<bool> {
+pub(crate) fn parse_flag(text: &str) -> Option<bool> {
     match text {
         "true" | "1" => Some(true),
         "false" | "0" => Some(false),
@@ -183,7 +183,7 @@ pub fn parse_flag(text: &str) -> Option<bool> {
 }
 
 /// Whether the payload is declared to be UTF-8.
-pub fn parse_format(text: &str) -> Option<bool> {
+pub(crate) fn parse_format(text: &str) -> Option<bool> {
     match text.to_ascii_uppercase().as_str() {
         "UTF-8" | "UTF_8" => Some(true),
         "UNSPECIFIED" => Some(false),
@@ -191,7 +191,7 @@ pub fn parse_format(text: &str) -> Option<bool> {
     }
 }
 
-pub fn parse_seconds(text: &str) -> Option<u32> {
+pub(crate) fn parse_seconds(text: &str) -> Option<u32> {
     text.parse().ok()
 }
 

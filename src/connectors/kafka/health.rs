@@ -79,7 +79,7 @@ impl From<String> for ProbeError {
 }
 
 impl Health {
-    pub fn new(counters: Arc<Counters>) -> Self {
+    pub(crate) fn new(counters: Arc<Counters>) -> Self {
         Self {
             counters,
             state: Mutex::default(),
@@ -87,7 +87,7 @@ impl Health {
     }
 
     /// Records an error event of the library.
-    pub fn note(&self, error: &KafkaError, reason: &str) {
+    pub(crate) fn note(&self, error: &KafkaError, reason: &str) {
         let kind = match error.rdkafka_error_code() {
             None | Some(RDKafkaErrorCode::AllBrokersDown | RDKafkaErrorCode::Fatal) => return,
             Some(RDKafkaErrorCode::Authentication) => Kind::Login,
@@ -112,7 +112,7 @@ impl Health {
     }
 
     /// The library's last error, if there was no success since.
-    pub fn cause(&self) -> Option<String> {
+    pub(crate) fn cause(&self) -> Option<String> {
         self.state
             .lock()
             .cause
@@ -121,21 +121,21 @@ impl Health {
     }
 
     /// The result of the last probe or delivery.
-    pub fn verdict(&self) -> Option<Result<(), String>> {
+    pub(crate) fn verdict(&self) -> Option<Result<(), String>> {
         self.state.lock().verdict.clone()
     }
 
-    pub fn lacks_topic(&self) -> bool {
+    pub(crate) fn lacks_topic(&self) -> bool {
         self.state.lock().lacks_topic
     }
 
     /// Records that Kafka has acknowledged records, which makes the next probe unnecessary.
-    pub fn delivered(&self) {
+    pub(crate) fn delivered(&self) {
         self.state.lock().has_delivered = true;
         self.conclude(Ok(()));
     }
 
-    pub fn close(&self) {
+    pub(crate) fn close(&self) {
         self.state.lock().is_closed = true;
         self.counters.update(|counts| {
             counts.connected = false;
@@ -144,7 +144,7 @@ impl Health {
     }
 
     /// Calls `probe` with a timeout at intervals, until the sender of `stop` is dropped. Blocks.
-    pub fn monitor(
+    pub(crate) fn monitor(
         &self,
         stop: &Receiver<()>,
         mut probe: impl FnMut(Duration) -> Result<(), ProbeError>,
@@ -198,7 +198,7 @@ impl Health {
 
     /// Checks the topics of a metadata response. Unless the last probe succeeded and no error has
     /// occurred since, it also connects to their leaders, whose advertised addresses may be wrong.
-    pub fn check_topics(
+    pub(crate) fn check_topics(
         &self,
         metadata: &Metadata,
         is_wanted: impl Fn(&str) -> bool,

@@ -51,7 +51,7 @@ pub(super) enum Novelty {
 
 impl History {
     /// Whether the mapping has run with all its topics and patterns.
-    pub fn includes(&self, mapping: &FromKafka) -> bool {
+    pub(crate) fn includes(&self, mapping: &FromKafka) -> bool {
         mapping
             .topics
             .iter()
@@ -63,7 +63,7 @@ impl History {
     }
 
     /// `has_offsets` says whether the consumer group has any committed offset.
-    pub fn novelty(&self, mapping: &FromKafka, topic: &str, has_offsets: bool) -> Novelty {
+    pub(crate) fn novelty(&self, mapping: &FromKafka, topic: &str, has_offsets: bool) -> Novelty {
         let mut patterns = self.patterns.iter().filter_map(|text| Pattern::parse(text));
         if self.topics.is_empty() && self.patterns.is_empty() {
             // With offsets, the group has run before: in an older release, or in another program.
@@ -81,7 +81,7 @@ impl History {
         }
     }
 
-    pub fn include(&mut self, mapping: &FromKafka) {
+    pub(crate) fn include(&mut self, mapping: &FromKafka) {
         self.topics.extend(mapping.topics.iter().cloned());
         self.patterns.extend(
             mapping
@@ -91,11 +91,11 @@ impl History {
         );
     }
 
-    pub fn place(&self, topic: &str, partition: i32) -> Option<Place> {
+    pub(crate) fn place(&self, topic: &str, partition: i32) -> Option<Place> {
         self.partitions.get(topic)?.get(&partition).copied()
     }
 
-    pub fn set(&mut self, topic: &str, partition: i32, place: Place) {
+    pub(crate) fn set(&mut self, topic: &str, partition: i32, place: Place) {
         self.partitions
             .entry(topic.to_owned())
             .or_default()
@@ -103,7 +103,7 @@ impl History {
     }
 
     /// Forgets the places in deleted topics. A topic of the same name is another one.
-    pub fn forget(&mut self, is_deleted: impl Fn(&str) -> bool) {
+    pub(crate) fn forget(&mut self, is_deleted: impl Fn(&str) -> bool) {
         self.partitions.retain(|topic, _| !is_deleted(topic));
     }
 }
@@ -116,7 +116,7 @@ pub(super) struct SharedHistory {
 }
 
 impl SharedHistory {
-    pub fn new(client: InternalClient, runtime: Handle, mapping: &FromKafka) -> Self {
+    pub(crate) fn new(client: InternalClient, runtime: Handle, mapping: &FromKafka) -> Self {
         let name = format!("{}\0{}", connector_name(&mapping.id), mapping.group);
         Self {
             client,
@@ -126,7 +126,7 @@ impl SharedHistory {
     }
 
     /// The history and its revision.
-    pub fn load(&self) -> Result<(History, u64), String> {
+    pub(crate) fn load(&self) -> Result<(History, u64), String> {
         let stored = self
             .client
             .checkpoint(&self.name)
@@ -140,7 +140,7 @@ impl SharedHistory {
     }
 
     /// Applies `change` to the newest history, and again if another node has written meanwhile.
-    pub fn update<E: From<String>>(
+    pub(crate) fn update<E: From<String>>(
         &self,
         timeout: Duration,
         mut change: impl FnMut(&mut History) -> Result<(), E>,

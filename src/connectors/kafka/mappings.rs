@@ -32,7 +32,7 @@ pub(super) struct Mappings {
 }
 
 impl Mappings {
-    pub fn new(context: &ServiceContext) -> Self {
+    pub(crate) fn new(context: &ServiceContext) -> Self {
         let sinks = HashMap::new();
         let sources = HashMap::new();
         Self {

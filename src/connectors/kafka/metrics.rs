@@ -37,11 +37,11 @@ pub(super) struct Counts {
 }
 
 impl Counters {
-    pub fn update(&self, change: impl FnOnce(&mut Counts)) {
+    pub(crate) fn update(&self, change: impl FnOnce(&mut Counts)) {
         change(&mut self.0.lock());
     }
 
-    pub fn skip(&self, reason: &'static str) {
+    pub(crate) fn skip(&self, reason: &'static str) {
         *self.0.lock().skipped.entry(reason).or_default() += 1;
     }
 }
@@ -58,7 +58,7 @@ pub(super) struct KafkaMetrics {
 struct Exporter(Desc, Weak<KafkaMetrics>);
 
 impl KafkaMetrics {
-    pub fn register(context: &ServiceContext) -> Result<Arc<Self>, StartError> {
+    pub(crate) fn register(context: &ServiceContext) -> Result<Arc<Self>, StartError> {
         let failed = |error: &dyn std::fmt::Display| {
             StartError(format!("cannot register the Kafka metrics: {error}"))
         };
@@ -87,16 +87,16 @@ impl KafkaMetrics {
         Ok(metrics)
     }
 
-    pub fn outbound(&self, id: &str) -> Arc<Counters> {
+    pub(crate) fn outbound(&self, id: &str) -> Arc<Counters> {
         Arc::clone(self.outbound.lock().entry(id.to_owned()).or_default())
     }
 
-    pub fn inbound(&self, id: &str) -> Arc<Counters> {
+    pub(crate) fn inbound(&self, id: &str) -> Arc<Counters> {
         Arc::clone(self.inbound.lock().entry(id.to_owned()).or_default())
     }
 
     /// Stops exporting the mappings that `settings` lacks.
-    pub fn retain(&self, settings: &KafkaSettings) {
+    pub(crate) fn retain(&self, settings: &KafkaSettings) {
         self.inbound
             .lock()
             .retain(|id, _| settings.from_kafka.iter().any(|mapping| mapping.id == *id));

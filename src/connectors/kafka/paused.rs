@@ -22,7 +22,7 @@ pub(super) struct Paused(Mutex<BTreeMap<Partition, Option<Range<i64>>>>);
 
 impl Paused {
     /// Pauses all assigned partitions. Call it before each poll, because a poll can assign more.
-    pub fn pause<C: ConsumerContext>(&self, consumer: &BaseConsumer<C>) -> KafkaResult<()> {
+    pub(crate) fn pause<C: ConsumerContext>(&self, consumer: &BaseConsumer<C>) -> KafkaResult<()> {
         let assigned = consumer.assignment()?;
         if assigned.count() == 0 {
             return Ok(());
@@ -35,7 +35,7 @@ impl Paused {
     }
 
     /// Also resumes revoked partitions, which would otherwise be paused when they return.
-    pub fn resume<C: ConsumerContext>(&self, consumer: &BaseConsumer<C>) -> KafkaResult<()> {
+    pub(crate) fn resume<C: ConsumerContext>(&self, consumer: &BaseConsumer<C>) -> KafkaResult<()> {
         let Some(partitions) = self.list() else {
             return Ok(());
         };
@@ -44,7 +44,7 @@ impl Paused {
     }
 
     /// Asks Kafka where the paused partitions begin and end. Blocks.
-    pub fn query_offsets<C: ConsumerContext>(
+    pub(crate) fn query_offsets<C: ConsumerContext>(
         &self,
         consumer: &BaseConsumer<C>,
         timeout: Duration,
@@ -70,7 +70,7 @@ impl Paused {
     }
 
     /// The unpublished records of a partition, if it is paused and its offsets are known.
-    pub fn lag(&self, topic: &str, partition: &statistics::Partition) -> Option<u64> {
+    pub(crate) fn lag(&self, topic: &str, partition: &statistics::Partition) -> Option<u64> {
         let key = (topic.to_owned(), partition.partition);
         let offsets = self.0.lock().get(&key)?.clone()?;
         // The library's offsets are negative while they are unknown.

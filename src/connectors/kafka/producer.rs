@@ -51,7 +51,7 @@ impl Producer {
     ///
     /// With `may_create_topic`, each probe asks Kafka to create a missing topic, unless the cluster's
     /// properties forbid that.
-    pub fn start(
+    pub(crate) fn start(
         mapping: Arc<ToKafka>,
         health: Arc<Health>,
         may_create_topic: bool,
@@ -101,7 +101,12 @@ impl Producer {
 
     /// Hands a record to the library. Its report will carry `index`. `id` is needed for the
     /// metadata headers.
-    pub fn send(&self, index: usize, message: &Message, id: impl FnOnce() -> String) -> Report {
+    pub(crate) fn send(
+        &self,
+        index: usize,
+        message: &Message,
+        id: impl FnOnce() -> String,
+    ) -> Report {
         let key = match self.mapping.key {
             RecordKey::Topic => Some(&message.topic),
             RecordKey::ClientId => Some(client_id(message).unwrap_or(&message.topic)),
@@ -131,7 +136,7 @@ impl Producer {
     }
 
     /// Waits until every record that was sent has a report. It can be cancelled and called again.
-    pub async fn finished(&self) {
+    pub(crate) async fn finished(&self) {
         let context = self.native.context();
         while context.round.lock().outstanding > 0 {
             context.finished.notified().await;
@@ -139,22 +144,22 @@ impl Producer {
     }
 
     /// The number of records without a report.
-    pub fn outstanding(&self) -> usize {
+    pub(crate) fn outstanding(&self) -> usize {
         self.native.context().round.lock().outstanding
     }
 
-    pub fn take_reports(&self) -> Vec<(usize, Report)> {
+    pub(crate) fn take_reports(&self) -> Vec<(usize, Report)> {
         std::mem::take(&mut self.native.context().round.lock().reports)
     }
 
     /// Takes back the records that are not in flight. They get the report `PurgeQueue`.
-    pub fn withdraw(&self) {
+    pub(crate) fn withdraw(&self) {
         self.native
             .purge(PurgeConfig::default().queue().non_blocking());
     }
 
     /// The error after which the client accepts no more records.
-    pub fn fatal_error(&self) -> Option<String> {
+    pub(crate) fn fatal_error(&self) -> Option<String> {
         self.native.client().fatal_error().map(|(_, reason)| reason)
     }
 }

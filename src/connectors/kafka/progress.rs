@@ -33,7 +33,7 @@ pub(super) struct Sample {
 }
 
 impl Progress {
-    pub fn assign(&mut self, topic: &str, partition: i32, next: Option<i64>) {
+    pub(crate) fn assign(&mut self, topic: &str, partition: i32, next: Option<i64>) {
         self.0
             .entry(topic.to_owned())
             .or_default()
@@ -42,7 +42,7 @@ impl Progress {
             .next = next;
     }
 
-    pub fn revoke(&mut self, topic: &str, partition: i32) {
+    pub(crate) fn revoke(&mut self, topic: &str, partition: i32) {
         if self.0.get_mut(topic).is_some_and(|partitions| {
             partitions.remove(&partition).is_some() && partitions.is_empty()
         }) {
@@ -51,7 +51,7 @@ impl Progress {
     }
 
     /// Records that a record was read. Returns the offset that was due, if the partition went back.
-    pub fn read(&mut self, topic: &str, partition: i32, offset: i64) -> Option<i64> {
+    pub(crate) fn read(&mut self, topic: &str, partition: i32, offset: i64) -> Option<i64> {
         let partition = self.0.get_mut(topic)?.get_mut(&partition)?;
         partition.has_moved = true;
         let due = partition.next.replace(offset + 1)?;
@@ -66,7 +66,12 @@ impl Progress {
     }
 
     /// Returns the offsets that were deleted before they were read, each only once.
-    pub fn deleted(&mut self, topic: &str, partition: i32, sample: Sample) -> Vec<Range<i64>> {
+    pub(crate) fn deleted(
+        &mut self,
+        topic: &str,
+        partition: i32,
+        sample: Sample,
+    ) -> Vec<Range<i64>> {
         let partition = self
             .0
             .get_mut(topic)
@@ -93,14 +98,14 @@ impl Progress {
     }
 
     /// Makes the next `take_moved` return the partition again.
-    pub fn mark_moved(&mut self, topic: &str, partition: i32) {
+    pub(crate) fn mark_moved(&mut self, topic: &str, partition: i32) {
         if let Some(partition) = self.0.get_mut(topic).and_then(|it| it.get_mut(&partition)) {
             partition.has_moved = true;
         }
     }
 
     /// The next offsets of the partitions that have moved since the last call.
-    pub fn take_moved(&mut self) -> Vec<(String, i32, i64)> {
+    pub(crate) fn take_moved(&mut self) -> Vec<(String, i32, i64)> {
         let mut moved = Vec::new();
         for (topic, partitions) in &mut self.0 {
             for (number, partition) in partitions {

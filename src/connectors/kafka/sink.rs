@@ -53,7 +53,7 @@ enum Ending {
 }
 
 impl KafkaSink {
-    pub fn new(
+    pub(crate) fn new(
         mapping: Arc<ToKafka>,
         current: Current,
         counters: Arc<Counters>,

@@ -34,7 +34,7 @@ pub(super) struct Starts {
 }
 
 impl Starts {
-    pub fn new(mapping: Arc<FromKafka>, history: SharedHistory) -> Self {
+    pub(crate) fn new(mapping: Arc<FromKafka>, history: SharedHistory) -> Self {
         Self {
             mapping,
             history,
@@ -42,13 +42,13 @@ impl Starts {
         }
     }
 
-    pub fn are_determined(&self) -> Result<bool, String> {
+    pub(crate) fn are_determined(&self) -> Result<bool, String> {
         Ok(self.history.load()?.0.includes(&self.mapping))
     }
 
     /// Stores where the mapping starts in those of the existing `partitions` that it has not run
     /// with.
-    pub fn determine<C: ConsumerContext>(
+    pub(crate) fn determine<C: ConsumerContext>(
         &self,
         consumer: &BaseConsumer<C>,
         partitions: &TopicPartitionList,
@@ -86,7 +86,7 @@ impl Starts {
 
     /// Commits the start offsets of those partitions that have no committed offset. Returns the
     /// offset that is due in each partition.
-    pub fn commit<C: ConsumerContext>(
+    pub(crate) fn commit<C: ConsumerContext>(
         &self,
         consumer: &BaseConsumer<C>,
         partitions: &TopicPartitionList,
@@ -122,13 +122,13 @@ impl Starts {
     }
 
     /// Notes that the records before `next` are published.
-    pub fn reach(&self, topic: String, partition: i32, next: i64) {
+    pub(crate) fn reach(&self, topic: String, partition: i32, next: i64) {
         self.reached.lock().insert((topic, partition), next);
     }
 
     /// Stores the offsets that were reached, and forgets deleted topics. After a failure, the next
     /// call tries again.
-    pub fn save(&self, timeout: Duration, is_deleted: impl Fn(&str) -> bool) {
+    pub(crate) fn save(&self, timeout: Duration, is_deleted: impl Fn(&str) -> bool) {
         let reached = self.reached.lock().clone();
         let change = |history: &mut History| {
             reached.iter().for_each(|((topic, partition), next)| {

@@ -21,7 +21,7 @@ impl Subscription {
     ///
     /// Patterns are matched here, because librdkafka's regular expressions lack much of Java's
     /// syntax.
-    pub fn refresh<C: ConsumerContext>(
+    pub(crate) fn refresh<C: ConsumerContext>(
         &mut self,
         consumer: &BaseConsumer<C>,
         mapping: &FromKafka,

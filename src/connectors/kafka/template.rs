@@ -6,7 +6,7 @@ use crate::template::{self, Json, NotJson, Piece, Step};
 
 /// Configured text, split at its placeholders.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Template(Vec<Part>);
+pub(crate) struct Template(Vec<Part>);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Part {
@@ -19,7 +19,7 @@ enum Part {
 }
 
 /// The parts of a record that placeholders can read. The value is parsed as JSON at most once.
-pub struct Fields<'a> {
+pub(crate) struct Fields<'a> {
     topic: &'a str,
     key: Option<&'a [u8]>,
     value: &'a [u8],
@@ -28,7 +28,7 @@ pub struct Fields<'a> {
 
 /// Why a placeholder has no value for a record.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Unresolved {
+pub(crate) enum Unresolved {
     #[error("the record has no key")]
     Key,
     #[error("the value is not JSON")]
@@ -38,7 +38,7 @@ pub enum Unresolved {
 }
 
 impl<'a> Fields<'a> {
-    pub fn new(topic: &'a str, key: Option<&'a [u8]>, value: &'a [u8]) -> Self {
+    pub(crate) fn new(topic: &'a str, key: Option<&'a [u8]>, value: &'a [u8]) -> Self {
         Self {
             topic,
             key,
@@ -47,7 +47,7 @@ impl<'a> Fields<'a> {
         }
     }
 
-    pub fn value(&self) -> &'a [u8] {
+    pub(crate) fn value(&self) -> &'a [u8] {
         self.value
     }
 
@@ -62,17 +62,17 @@ impl<'a> Fields<'a> {
 
 impl Template {
     /// Whether `${name}` refers to the record instead of an environment variable.
-    pub fn is_placeholder(name: &str) -> bool {
+    pub(crate) fn is_placeholder(name: &str) -> bool {
         matches!(name, "KAFKA_TOPIC" | "KAFKA_KEY" | "KAFKA_VALUE") || name.starts_with("//")
     }
 
     /// The template `${KAFKA_TOPIC}`.
-    pub fn topic_name() -> Self {
+    pub(crate) fn topic_name() -> Self {
         Self(vec![Part::Topic])
     }
 
     /// Returns `None` if a path is malformed.
-    pub fn parse(text: &str) -> Option<Self> {
+    pub(crate) fn parse(text: &str) -> Option<Self> {
         let part = |piece| {
             Some(match piece {
                 Piece::Text(text) => Part::Text(text.to_owned()),
@@ -93,7 +93,7 @@ impl Template {
     }
 
     /// The text, if it has no placeholder.
-    pub fn constant(&self) -> Option<&str> {
+    pub(crate) fn constant(&self) -> Option<&str> {
         match self.0.as_slice() {
             [] => Some(""),
             [Part::Text(text)] => Some(text),
@@ -102,7 +102,7 @@ impl Template {
     }
 
     /// The text with `topic` for `${KAFKA_TOPIC}`, and `other` for every other placeholder.
-    pub fn sample(&self, topic: &str, other: &str) -> String {
+    pub(crate) fn sample(&self, topic: &str, other: &str) -> String {
         let parts = self.0.iter().map(|part| match part {
             Part::Text(text) => text.as_str(),
             Part::Topic => topic,
@@ -111,7 +111,7 @@ impl Template {
         parts.collect()
     }
 
-    pub fn render(&self, fields: &Fields<'_>) -> Result<Vec<u8>, Unresolved> {
+    pub(crate) fn render(&self, fields: &Fields<'_>) -> Result<Vec<u8>, Unresolved> {
         let mut out = Vec::new();
         for part in &self.0 {
             match part {

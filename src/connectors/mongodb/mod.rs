@@ -39,4 +39,5 @@ pub use settings::{
 pub use sink::start;
 
 /// The name of the connector and of its queue.
-pub const NAME: &str = "mongodb";
+#[cfg(feature = "mongodb")]
+const NAME: &str = "mongodb";

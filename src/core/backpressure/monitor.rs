@@ -138,7 +138,7 @@ impl Monitor {
     }
 
     #[inline]
-    pub fn state(&self) -> State {
+    pub(crate) fn state(&self) -> State {
         let reason = match self.pace {
             Pace::Stalled => Reason::Stalled,
             Pace::SlowCleanSession => Reason::SlowCleanSession,

@@ -10,7 +10,7 @@ use crate::mqtt::{Delivery, QoS};
 use crate::signal::DropReason;
 
 /// Limit on waiting deliveries of retained messages. It applies to QoS 0 and to QoS 1/2 separately.
-pub const RETAINED_LEN_MAX: usize = 100_000;
+pub(crate) const RETAINED_LEN_MAX: usize = 100_000;
 /// Bytes charged for a waiting QoS 0 delivery of a retained message. The message itself is already
 /// in memory.
 const RETAINED_QOS0_BYTES: usize = 128;

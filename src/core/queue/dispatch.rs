@@ -158,7 +158,8 @@ impl Dispatcher {
     }
 
     /// Adds new queue entries, in order. Entries up to `offered` are ignored.
-    pub fn offer(&mut self, seqs: impl IntoIterator<Item = u64>) {
+    #[cfg(test)]
+    pub(crate) fn offer(&mut self, seqs: impl IntoIterator<Item = u64>) {
         seqs.into_iter().for_each(|seq| self.offer_sized(seq, 0));
     }
 
@@ -365,7 +366,7 @@ impl Dispatcher {
     /// Returns an entry that a full member refused, and lowers that member's limit to what it now
     /// holds. Ignored unless the entry is in flight. Check `holder` first if the entry may have
     /// moved to another member.
-    pub fn refuse(&mut self, seq: u64) {
+    pub(crate) fn refuse(&mut self, seq: u64) {
         self.returned(seq, true);
     }
 
@@ -457,7 +458,7 @@ impl Dispatcher {
 
     /// The `seq` that covers the next `count` undispatched entries, including entries not yet
     /// queued. It is never below an entry that is in flight or skipped.
-    pub fn reach(&self, count: usize) -> u64 {
+    pub(crate) fn reach(&self, count: usize) -> u64 {
         let held = self.in_flight.last_key_value().map_or(0, |(seq, _)| *seq);
         let held = held.max(self.skipped.last_key_value().map_or(0, |(seq, _)| *seq));
         if let Some(keys) = &self.keys {
@@ -484,7 +485,7 @@ impl Dispatcher {
     }
 
     /// Whether no entry is waiting, skipped or in flight.
-    pub fn is_idle(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         self.waiting.is_empty() && self.skipped.is_empty() && self.in_flight.is_empty()
     }
 

@@ -4,7 +4,7 @@
 //! Push and pop return outcomes, so no message is dropped silently.
 
 pub mod byte_limits;
-pub mod client_queue;
+pub(crate) mod client_queue;
 pub mod dispatch;
 pub mod prefetch;
 

@@ -84,7 +84,7 @@ impl PrefetchWindow {
     }
 
     /// Whether this queue needs a reservation at all.
-    pub fn is_needed(&self, view: SharedQueueView) -> bool {
+    pub(crate) fn is_needed(&self, view: SharedQueueView) -> bool {
         view.discard_oldest || self.expiring || view.through > 0
     }
 

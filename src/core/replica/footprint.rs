@@ -20,7 +20,7 @@ use crate::signal::ConnectionFacts;
 /// A queue entry whose message is on disk, with its share of the queue's spare capacity.
 pub const ENTRY_BYTES: u64 = 32;
 /// A queue that has entries, without them.
-pub const QUEUE_BYTES: u64 = 160;
+pub(crate) const QUEUE_BYTES: u64 = 160;
 /// A channel without messages.
 pub const CHANNEL_BYTES: u64 = 1024;
 /// A message in a channel's queue, with its share of the trees. An event in a store takes less.

@@ -75,7 +75,6 @@ pub mod consumer {
 
 /// Read access to queued messages whose only copy is on disk.
 pub mod on_disk {
-    pub use super::queues::READ_ENTRIES_MAX;
     pub use super::records::{ReadError, StoredRecords};
 }
 
@@ -83,11 +82,6 @@ pub mod on_disk {
 pub mod presence_read {
     pub use super::presence::{Presence, Status};
     pub use super::state::presence::{PresenceCursor, Start, TooFarBehind};
-}
-
-/// Reads of queues for delivery.
-pub mod queue_read {
-    pub use super::queues::{Fetch, Found, QueueRead};
 }
 
 /// Copies of damaged records.

@@ -15,31 +15,31 @@ pub const INLINE_SESSIONS: u16 = 7;
 pub const REFILLS: u16 = 8;
 
 /// Each new session, connection and shared queue gets a higher number.
-pub const IDENTITIES: u16 = 9;
+pub(crate) const IDENTITIES: u16 = 9;
 /// A queue may exceed its limit in messages during the grace period, and for a burst.
-pub const QUEUE_EXCESS: u16 = 9;
+pub(crate) const QUEUE_EXCESS: u16 = 9;
 /// A shared subscription waits for any member that leaves without UNSUBSCRIBE or DISCONNECT.
-pub const MEMBER_WAITS: u16 = 9;
+pub(crate) const MEMBER_WAITS: u16 = 9;
 /// A shard records the sessions whose deadlines start again after an outage.
-pub const RESTARTED_DEADLINES: u16 = 9;
+pub(crate) const RESTARTED_DEADLINES: u16 = 9;
 /// Cluster events and failovers are recorded in replicated state.
-pub const CLUSTER_EVENTS: u16 = 9;
+pub(crate) const CLUSTER_EVENTS: u16 = 9;
 
 /// With a grace period, a shared subscription also waits for a member that sends DISCONNECT.
 pub(crate) const DISCONNECT_WAITS: u16 = 10;
 /// A subscriber can use up its grace period.
-pub const GRACE_PERIODS: u16 = 10;
+pub(crate) const GRACE_PERIODS: u16 = 10;
 /// A shard records which entries are only assumed to have been sent, and lets those expire.
-pub const ASSUMED_SENT: u16 = 10;
+pub(crate) const ASSUMED_SENT: u16 = 10;
 
 /// Versions of lifecycle events and presence follow the shard's time, and each event of a client
 /// is later than its last.
-pub const TIMED_VERSIONS: u16 = 11;
+pub(crate) const TIMED_VERSIONS: u16 = 11;
 /// A cluster's only shard has the limits of three (`ids::limit_factor`).
 pub(crate) const SINGLE_SHARD_LIMITS: u16 = 11;
 /// A publisher's user property cannot change the reason of a drop.
-pub const ESCAPED_DROP_DETAILS: u16 = 11;
+pub(crate) const ESCAPED_DROP_DETAILS: u16 = 11;
 
 /// `Command::ReviewBacklog`: a shared subscription that holds messages waits however its last
 /// member has left.
-pub const BACKLOG_WAITS: u16 = 12;
+pub(crate) const BACKLOG_WAITS: u16 = 12;

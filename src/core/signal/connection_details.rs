@@ -85,7 +85,7 @@ impl ConnectionFacts {
 
     /// The facts as a backup has them, whose format has no login.
     #[must_use]
-    pub fn without_login(&self) -> Self {
+    pub(crate) fn without_login(&self) -> Self {
         let mut facts = self.clone();
         facts.change_details(|details| details.login = None);
         facts

@@ -56,7 +56,7 @@ impl Dropped {
     }
 
     /// Approximate bytes that the report keeps in memory.
-    pub fn size_bytes(&self) -> usize {
+    pub(crate) fn size_bytes(&self) -> usize {
         let text = self.refusal().and_then(|it| it.reason_string.as_ref());
         self.message.memory_bytes() + text.map_or(0, |text| text.len())
     }

@@ -143,33 +143,16 @@ pub struct Lifecycle {
     pub event: LifecycleEvent,
     pub at_ms: u64,
     pub facts: Arc<ConnectionFacts>,
+    /// The version of the client's presence after this event, or 0 if it is unknown. A record
+    /// stores it and `ended_on` before the event.
+    #[serde(skip)]
+    pub version: u64,
+    /// `None` for a connect, and before cluster version 9.
+    #[serde(skip)]
+    pub ended_on: Option<EndedOn>,
     /// A node-local cache of the event's add-on message. It is not replicated.
     #[serde(skip)]
     pub rendered: RenderedOnce,
-}
-
-impl Lifecycle {
-    /// The version of the client's presence after this event. 0 if it is unknown.
-    pub fn version(&self) -> u64 {
-        self.rendered.version
-    }
-
-    #[must_use]
-    pub fn with_version(mut self, version: u64) -> Self {
-        self.rendered.version = version;
-        self
-    }
-
-    /// `None` for a connect, and before cluster version 9.
-    pub fn ended_on(&self) -> Option<EndedOn> {
-        self.rendered.ended_on
-    }
-
-    #[must_use]
-    pub fn with_ended_on(mut self, ended_on: Option<EndedOn>) -> Self {
-        self.rendered.ended_on = ended_on;
-        self
-    }
 }
 
 /// The node on which a connection ended. The order of the fields is part of the data format.
@@ -180,7 +163,7 @@ pub struct EndedOn {
 }
 
 impl EndedOn {
-    pub fn new(node: u64, fault: Option<NodeFault>) -> Self {
+    pub(crate) fn new(node: u64, fault: Option<NodeFault>) -> Self {
         Self { node, fault }
     }
 }
@@ -211,11 +194,6 @@ pub struct RenderedOnce {
     passed_over: OnceLock<()>,
     /// Bit set of the shards that had receivers at the first match.
     shards: OnceLock<u64>,
-    /// See [`Lifecycle::version`]. It is here because that type is released, and cannot gain a
-    /// field.
-    version: u64,
-    /// See [`Lifecycle::ended_on`].
-    ended_on: Option<EndedOn>,
 }
 
 impl RenderedOnce {
@@ -253,11 +231,7 @@ impl RenderedOnce {
 
 impl Clone for RenderedOnce {
     fn clone(&self) -> Self {
-        Self {
-            version: self.version,
-            ended_on: self.ended_on,
-            ..Self::default()
-        }
+        Self::default()
     }
 }
 

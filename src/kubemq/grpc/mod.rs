@@ -28,15 +28,17 @@ mod generate_test;
     clippy::all,
     clippy::use_self,
     clippy::unwrap_used,
+    dead_code,
+    unreachable_pub,
     unused_qualifications,
     elided_lifetimes_in_paths,
     reason = "generated code"
 )]
-pub mod proto {
+pub(crate) mod proto {
     include!("proto/kubemq.rs");
 
     /// The encoded `FileDescriptorSet`, for reflection.
-    pub const DESCRIPTOR: &[u8] = include_bytes!("proto/kubemq.binpb");
+    pub(crate) const DESCRIPTOR: &[u8] = include_bytes!("proto/kubemq.binpb");
 }
 
 pub(crate) use transport::start;

@@ -33,7 +33,7 @@ struct Encoded {
 }
 
 /// Whether MQTT clients accept the text as a string.
-pub fn is_mqtt_string(text: &str) -> bool {
+pub(crate) fn is_mqtt_string(text: &str) -> bool {
     text.len() <= STRING_BYTES_MAX && !text.contains('\0') && !has_discouraged(text)
 }
 
@@ -81,7 +81,7 @@ fn to_message(channel: &str, content: Content) -> Message {
 }
 
 /// The content of a message on an events topic, whoever published it.
-pub fn content_of(message: &Message) -> Content {
+pub(crate) fn content_of(message: &Message) -> Content {
     let mut content = Content {
         body: message.payload.clone(),
         ..Content::default()
@@ -121,7 +121,7 @@ pub fn content_of(message: &Message) -> Content {
 
 impl Operations {
     /// Publishes an event, after waiting until its receivers have room.
-    pub async fn send_event(
+    pub(crate) async fn send_event(
         &self,
         publisher: &mut Publisher,
         channel: &str,
@@ -139,7 +139,7 @@ impl Operations {
     }
 
     /// Subscribes to the events of a channel, which may have wildcards. `group` may be empty.
-    pub async fn subscribe_events(
+    pub(crate) async fn subscribe_events(
         &self,
         channel: &str,
         group: &str,

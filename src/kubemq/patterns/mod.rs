@@ -22,7 +22,7 @@ use channels::{Channels, Traffic};
 use rpc::Rpc;
 
 /// The patterns of one node.
-pub struct Operations {
+pub(crate) struct Operations {
     pub settings: KubeMqSettings,
     pub client: InternalClient,
     pub channels: Channels,
@@ -30,7 +30,7 @@ pub struct Operations {
 }
 
 impl Operations {
-    pub fn new(client: InternalClient, settings: KubeMqSettings) -> Self {
+    pub(crate) fn new(client: InternalClient, settings: KubeMqSettings) -> Self {
         let channels = Channels::new(Arc::clone(client.node()), settings.channels.clone());
         receivers::serve(client.node(), &channels);
         Self {
@@ -41,18 +41,18 @@ impl Operations {
         }
     }
 
-    pub fn node(&self) -> &Arc<ServerContext> {
+    pub(crate) fn node(&self) -> &Arc<ServerContext> {
         self.client.node()
     }
 
     /// Adds to the statistics of an events, commands or queries channel.
-    pub fn count(&self, pattern: Pattern, channel: &str, traffic: Traffic) {
+    pub(crate) fn count(&self, pattern: Pattern, channel: &str, traffic: Traffic) {
         self.channels.count(pattern, channel, traffic);
     }
 }
 
 /// A random id for a message or a request, in the form that KubeMQ's SDKs use.
-pub fn new_id() -> ByteString {
+pub(crate) fn new_id() -> ByteString {
     format!("{:032x}", rand::random::<u128>()).into()
 }
 

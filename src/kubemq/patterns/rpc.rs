@@ -38,7 +38,7 @@ const SHARE_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// A command or a query.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Request {
+pub(crate) struct Request {
     pub id: ByteString,
     pub client_id: ByteString,
     pub channel: ByteString,
@@ -56,7 +56,7 @@ pub struct Request {
 
 /// The answer of a responder.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Response {
+pub(crate) struct Response {
     pub client_id: ByteString,
     pub metadata: ByteString,
     pub tags: Vec<(ByteString, ByteString)>,
@@ -70,7 +70,7 @@ pub struct Response {
 
 /// Why a request has no response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum RpcError {
+pub(crate) enum RpcError {
     #[error("Error 301: timeout for request message")]
     Timeout,
     #[error("too many requests are pending on this node; try again, or raise <rpc-max-pending>")]
@@ -96,7 +96,7 @@ fn topic(pattern: Pattern, channel: &str) -> String {
 }
 
 /// The request in a message that a responder's subscription received.
-pub fn request_of(message: &Message) -> Option<Request> {
+pub(crate) fn request_of(message: &Message) -> Option<Request> {
     (source_of(message) == Some(GRPC_ORIGIN))
         .then(|| decode(&message.payload))
         .flatten()
@@ -138,7 +138,7 @@ impl Drop for Pending {
 
 /// The commands and queries of one node.
 #[derive(Clone)]
-pub struct Rpc {
+pub(crate) struct Rpc {
     client: InternalClient,
     channels: Channels,
     tables: Arc<Tables>,
@@ -177,13 +177,8 @@ impl Rpc {
         }
     }
 
-    /// The number of this node's requests that wait for a response.
-    pub fn pending(&self) -> usize {
-        self.tables.pending.lock().len()
-    }
-
     /// The cached response to a query.
-    pub fn cached(&self, request: &Request) -> Option<Response> {
+    pub(crate) fn cached(&self, request: &Request) -> Option<Response> {
         let key = (!request.cache_key.is_empty())
             .then(|| (request.channel.clone(), request.cache_key.clone()))?;
         let cached = self
@@ -199,7 +194,7 @@ impl Rpc {
     }
 
     /// Sends a request at once. The future resolves with the first response.
-    pub fn send(
+    pub(crate) fn send(
         &self,
         pattern: Pattern,
         mut request: Request,
@@ -274,7 +269,7 @@ impl Rpc {
     }
 
     /// Subscribes a responder. Use [`request_of`] on its messages. `group` may be empty.
-    pub async fn subscribe(
+    pub(crate) async fn subscribe(
         &self,
         pattern: Pattern,
         channel: &str,
@@ -291,7 +286,7 @@ impl Rpc {
 
     /// Passes a response to its requester. It is dropped if the reply channel is unknown or the
     /// request has ended.
-    pub fn respond(&self, reply_channel: &str, response: Response) {
+    pub(crate) fn respond(&self, reply_channel: &str, response: Response) {
         let parts = reply_channel
             .strip_prefix(REPLY_PREFIX)
             .and_then(|rest| rest.split_once('.'));

@@ -9,7 +9,7 @@ use crate::mqtt::packet::{Publish, PublishProperties};
 use crate::mqtt::{Packet, ProtocolVersion, QoS};
 
 /// Size of a stamp, which is the minimum payload size.
-pub const STAMP_BYTES: usize = 24;
+pub(crate) const STAMP_BYTES: usize = 24;
 /// Number of digits at the end of every topic.
 pub(crate) const TOPIC_DIGITS: usize = 7;
 /// Maximum number of topics in a run.

@@ -18,7 +18,7 @@ pub struct Inbox {
 
 impl Inbox {
     /// Creates a small buffer, so that an idle client uses little memory.
-    pub fn for_handshake() -> Self {
+    pub(crate) fn for_handshake() -> Self {
         Self {
             buffer: vec![0; HANDSHAKE_BYTES],
             start: 0,

@@ -146,7 +146,7 @@ pub enum Shape {
 }
 
 impl Shape {
-    pub fn publishers(self) -> usize {
+    pub(crate) fn publishers(self) -> usize {
         match self {
             Self::Pairs { pairs } => pairs,
             Self::FanOut { publishers, .. }
@@ -155,7 +155,7 @@ impl Shape {
         }
     }
 
-    pub fn subscribers(self) -> usize {
+    pub(crate) fn subscribers(self) -> usize {
         match self {
             Self::Pairs { pairs } => pairs,
             Self::FanOut { subscribers, .. } | Self::FanIn { subscribers, .. } => subscribers,
@@ -164,7 +164,7 @@ impl Shape {
     }
 
     /// The number of subscribers that receive each message.
-    pub fn copies(self) -> usize {
+    pub(crate) fn copies(self) -> usize {
         match self {
             Self::Pairs { .. } | Self::Shared { .. } => 1,
             Self::FanOut { subscribers, .. } | Self::FanIn { subscribers, .. } => subscribers,
@@ -220,7 +220,7 @@ impl Plan {
     }
 
     /// The maximum number of simultaneous connections.
-    pub fn clients(&self) -> usize {
+    pub(crate) fn clients(&self) -> usize {
         match &self.scene {
             Scene::Connect(plan) => plan.clients,
             Scene::Flow(plan) => plan.shape.publishers() + plan.shape.subscribers(),

@@ -16,14 +16,15 @@ use serde_json::{Map, Value};
 
 use self::file::RunResult;
 pub(crate) use self::labels::{FigureKey, TimesKey};
+#[cfg(test)]
 use self::text::text_report;
 use crate::measure::latency::Times;
 use crate::measure::units::show;
 
 /// Thread utilisation at which the load generator may be the bottleneck.
-pub const BUSY_MAX: f64 = 0.9;
+pub(crate) const BUSY_MAX: f64 = 0.9;
 /// Scheduling lag at p99, in milliseconds, above which an open loop is not keeping its rate.
-pub const LAG_P99_MS_MAX: f64 = 10.0;
+pub(crate) const LAG_P99_MS_MAX: f64 = 10.0;
 
 /// One measured value.
 #[derive(Debug, Clone, PartialEq)]
@@ -87,7 +88,7 @@ pub struct Outcome {
 
 impl ToolUse {
     /// Explains why the load generator may have limited the figures, if it may have.
-    pub fn bottleneck(&self) -> Option<String> {
+    pub(crate) fn bottleneck(&self) -> Option<String> {
         let busy = self.busiest.filter(|busy| *busy >= BUSY_MAX);
         let late = self.lag_p99_ms.filter(|lag| *lag > LAG_P99_MS_MAX);
         let mut why = Vec::new();
@@ -155,7 +156,8 @@ impl Outcome {
     }
 
     /// Formats the result as a text table.
-    pub fn table(&self) -> String {
+    #[cfg(test)]
+    pub(crate) fn table(&self) -> String {
         text_report(&[RunResult::of(self)])
     }
 

@@ -9,30 +9,10 @@ use super::{checked_len, put_fixed_header};
 use crate::packet::PacketId;
 use crate::{Delivery, ProtocolVersion, QoS};
 
-/// Appends the PUBLISH of a delivery, without a Topic Alias. `now_ms` is the wall clock, for the
-/// remaining Message Expiry Interval. Returns false, appending nothing, if the packet is larger
-/// than `max_bytes`.
+/// Appends the PUBLISH of a delivery on `topic`, without a Topic Alias. `now_ms` is the wall clock,
+/// for the remaining Message Expiry Interval. Returns false, appending nothing, if the packet is
+/// larger than `max_bytes`.
 pub fn encode_delivery(
-    delivery: &Delivery,
-    packet_id: Option<PacketId>,
-    version: ProtocolVersion,
-    now_ms: u64,
-    max_bytes: usize,
-    out: &mut BytesMut,
-) -> bool {
-    encode_delivery_with_topic(
-        delivery,
-        &delivery.message.topic,
-        packet_id,
-        version,
-        now_ms,
-        max_bytes,
-        out,
-    )
-}
-
-/// Like [`encode_delivery`], with `topic` in place of the message's own.
-pub fn encode_delivery_with_topic(
     delivery: &Delivery,
     topic: &str,
     packet_id: Option<PacketId>,

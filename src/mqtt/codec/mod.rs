@@ -33,10 +33,11 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 pub use connect::connect_client_id;
 pub use connect::connect_version;
 pub use copy::copy_packet;
-pub use delivery::{encode_delivery, encode_delivery_with_topic};
+pub use delivery::encode_delivery;
 pub use error::DecodeError;
 pub use utf8::has_discouraged;
-pub use v3_1_1::v3_return_code;
+#[cfg(test)]
+use v3_1_1::v3_return_code;
 pub use v5::{disconnect_code_from_client, user_properties_fault};
 
 use super::packet::{PacketId, Publish, PublishAck};
@@ -196,7 +197,7 @@ pub fn decode_bare_ack(packet: &[u8]) -> Option<Packet> {
 /// The caller checks lengths: 65,535 bytes per string, and 268,435,460 per packet (see
 /// `encoded_len`). A longer string is truncated to keep the framing intact. Nothing is appended for
 /// an oversized packet, or for one that the version lacks: AUTH in MQTT 3, or a CONNACK without a
-/// [`v3_return_code`].
+/// `v3_return_code`.
 pub fn encode(packet: &Packet, version: ProtocolVersion, out: &mut BytesMut) {
     if let Some(packet_id) = bare_ack_id(packet) {
         let [high, low] = packet_id.get().to_be_bytes();

@@ -61,12 +61,7 @@ pub enum Kind {
     Unknown,
 }
 
-impl Kind {
-    /// Release 0.2.0 cannot decode a list of findings that has any other kind.
-    pub fn is_known_to_all_releases(self) -> bool {
-        self <= Self::Revoked
-    }
-}
+impl Kind {}
 
 /// One event. An empty text stands for none.
 #[derive(Debug, Clone, Copy)]

@@ -12,7 +12,7 @@ use crate::telemetry::AddonCounter;
 
 /// The count for queuing `message` to `receivers` queues, or `None` if its topic is in no add-on
 /// namespace. Callers apply it once per routed message. All other counts come from `render`.
-pub fn on_enqueued(message: &Message, receivers: usize) -> Option<Count> {
+pub(crate) fn on_enqueued(message: &Message, receivers: usize) -> Option<Count> {
     let counter = match chain(&message.topic).next()? {
         Namespace::Expired => AddonCounter::ExpiredTopicEnqueued,
         Namespace::Dropped => AddonCounter::DroppedTopicEnqueued,

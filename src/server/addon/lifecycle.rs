@@ -116,9 +116,9 @@ fn user_properties(event: &Lifecycle) -> UserProperties {
         LifecycleEvent::Connected { user_properties } => user_properties.as_slice(),
         LifecycleEvent::Disconnected { .. } => &[],
     };
-    let version = (event.version() > 0).then(|| {
+    let version = (event.version > 0).then(|| {
         let name = ByteString::from_static("troupemq-version");
-        (name, event.version().to_string().into())
+        (name, event.version.to_string().into())
     });
     own.iter().cloned().chain(version).collect()
 }
@@ -129,8 +129,7 @@ pub(crate) fn origin_properties(
     event: &Lifecycle,
     name_of: impl FnOnce(NodeId) -> Option<ByteString>,
 ) -> UserProperties {
-    let (LifecycleEvent::Disconnected { initiator, .. }, Some(on)) =
-        (&event.event, event.ended_on())
+    let (LifecycleEvent::Disconnected { initiator, .. }, Some(on)) = (&event.event, event.ended_on)
     else {
         return Vec::new();
     };

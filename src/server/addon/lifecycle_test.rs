@@ -30,6 +30,8 @@ fn disconnected(initiator: Initiator, reason_code: Option<u8>) -> LifecycleEvent
 
 fn event(event: LifecycleEvent, facts: ConnectionFacts, at_ms: u64) -> Signal {
     Signal::Lifecycle(Box::new(Lifecycle {
+        version: 0,
+        ended_on: None,
         event,
         at_ms,
         facts: Arc::new(facts),

@@ -19,9 +19,12 @@ pub(crate) mod render;
 pub mod sections;
 mod settings;
 
-pub use counters::on_enqueued;
+pub(crate) use counters::on_enqueued;
 pub use dead::is_broker_event;
-pub use render::{Count, Rendered, Skipped, dead, record, record_rendered, render};
+pub use render::Skipped;
+#[cfg(test)]
+use render::dead;
+pub(crate) use render::{record, record_rendered, render};
 pub use settings::AddonSettings;
 
 pub use crate::telemetry::AddonCounter;

@@ -1,5 +1,6 @@
 //! Turns a signal into an add-on message and counter increments.
 
+#[cfg(test)]
 use std::sync::Arc;
 
 use bytestring::ByteString;
@@ -14,7 +15,7 @@ use crate::telemetry::{AddonCounter, Metrics};
 
 /// The result of rendering a signal.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Rendered {
+pub(crate) struct Rendered {
     /// The message to publish. `None` if the add-on is off, the topic already contains the
     /// namespace, or `skipped` is set.
     pub message: Option<Message>,
@@ -26,7 +27,7 @@ pub struct Rendered {
 
 /// An increment of a counter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Count {
+pub(crate) struct Count {
     pub counter: AddonCounter,
     pub by: usize,
 }
@@ -52,7 +53,7 @@ pub enum Skipped {
 /// Renders a signal. Call it for every signal, even with all add-ons off, because expired, dropped
 /// and dead messages are always counted. `now_ms` (wall clock) becomes the new message's arrival
 /// time.
-pub fn render(signal: &Signal, settings: &AddonSettings, now_ms: u64) -> Rendered {
+pub(crate) fn render(signal: &Signal, settings: &AddonSettings, now_ms: u64) -> Rendered {
     match signal {
         Signal::Expired(expired) => expired::render(expired, settings, now_ms),
         Signal::Dropped(dropped) => dropped::render(dropped, settings, now_ms),
@@ -63,7 +64,8 @@ pub fn render(signal: &Signal, settings: &AddonSettings, now_ms: u64) -> Rendere
 
 /// Renders the signal that no subscription matched `message` at `now_ms` (wall clock). The message
 /// may itself be an add-on message.
-pub fn dead(message: &Arc<Message>, now_ms: u64, settings: &AddonSettings) -> Rendered {
+#[cfg(test)]
+pub(crate) fn dead(message: &Arc<Message>, now_ms: u64, settings: &AddonSettings) -> Rendered {
     super::dead::render(
         &crate::signal::Dead {
             message: message.clone(),
@@ -75,7 +77,7 @@ pub fn dead(message: &Arc<Message>, now_ms: u64, settings: &AddonSettings) -> Re
 }
 
 /// Like `record`, for a signal whose message was already rendered.
-pub fn record_rendered(metrics: &Metrics, signal: &Signal) {
+pub(crate) fn record_rendered(metrics: &Metrics, signal: &Signal) {
     record_all_rendered(metrics, signal, 1);
 }
 
@@ -114,7 +116,7 @@ fn counts(signal: &Signal) -> Counts {
 /// Updates all metrics for a signal: the rendered counts, the drop reason's counter,
 /// `publish.without-matching-subscribers`, and the counter of overlong topics. Call it once per
 /// signal across the cluster.
-pub fn record(metrics: &Metrics, signal: &Signal, rendered: &Rendered) {
+pub(crate) fn record(metrics: &Metrics, signal: &Signal, rendered: &Rendered) {
     record_counts(metrics, signal, rendered.counts.iter().copied(), 1);
     if rendered.skipped == Some(Skipped::TopicTooLong) {
         metrics.own.addon_topics_too_long_total.inc();

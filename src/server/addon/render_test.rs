@@ -611,6 +611,8 @@ fn recording_moves_all_metrics_of_a_signal() {
         user_properties: Vec::new(),
     };
     record_on(&Signal::Lifecycle(Box::new(Lifecycle {
+        version: 0,
+        ended_on: None,
         event: connected,
         at_ms: AT_MS,
         facts: Arc::new(facts()),
@@ -655,6 +657,8 @@ fn counters_are_the_same_with_and_without_rendering() {
     let facts = Arc::new(facts());
     let rendered = RenderedOnce::default();
     let lifecycle = Signal::Lifecycle(Box::new(Lifecycle {
+        version: 0,
+        ended_on: None,
         event: connected,
         at_ms,
         facts,

@@ -57,7 +57,7 @@ impl LeftOut {
         Self::DeadLettersFull,
     ];
 
-    pub fn label(self) -> &'static str {
+    pub(crate) fn label(self) -> &'static str {
         match self {
             Self::Refused => "refused",
             Self::TooLarge => "too_large",

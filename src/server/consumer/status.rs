@@ -268,11 +268,6 @@ impl Reporter {
         self.0.lock().status.delivered += messages;
     }
 
-    /// A message can never be passed on. `detail` names it and the cause.
-    pub fn rejected(&self, detail: &str) {
-        self.left_out(LeftOut::Refused, 1, detail);
-    }
-
     /// Counts and logs messages that are not passed on. `detail` names them and the cause. Each
     /// reason has its own rate limit, so that a frequent one does not hide a rare one.
     pub fn left_out(&self, reason: LeftOut, messages: u64, detail: impl Display) {

@@ -29,7 +29,7 @@ thread_local! {
 
 /// The steps that a listener performs on a connection before MQTT begins.
 #[derive(Debug)]
-pub struct Endpoint {
+pub(crate) struct Endpoint {
     pub listener: Arc<ListenerName>,
     pub proxy_protocol: bool,
     pub tls: Option<Arc<tls::Acceptor>>,
@@ -41,19 +41,19 @@ pub struct Endpoint {
 }
 
 /// A connection that is ready for MQTT.
-pub struct Opened {
+pub(crate) struct Opened {
     pub transport: Box<dyn Transport>,
     pub accepted: Accepted,
 }
 
 impl Endpoint {
     /// Whether connections need no steps before MQTT.
-    pub fn is_plain(&self) -> bool {
+    pub(crate) fn is_plain(&self) -> bool {
         !self.proxy_protocol && self.tls.is_none() && self.web_socket.is_none()
     }
 
     /// Opens a connection that needs no steps.
-    pub fn open_plain(&self, stream: TcpStream, peer: SocketAddr) -> Opened {
+    pub(crate) fn open_plain(&self, stream: TcpStream, peer: SocketAddr) -> Opened {
         let accepted = self.accepted(&stream, peer);
         let socket = Socket::Plain(PrefixedStream::new(Bytes::new(), stream));
         Opened {
@@ -196,7 +196,7 @@ impl Endpoint {
 /// A TLS handshake that one side rejected. `peer` comes from the PROXY header if there was one.
 #[derive(Debug, thiserror::Error)]
 #[error("TLS handshake failed: {error}")]
-pub struct HandshakeFailed {
+pub(crate) struct HandshakeFailed {
     pub peer: Option<SocketAddr>,
     error: io::Error,
 }

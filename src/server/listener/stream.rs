@@ -100,7 +100,7 @@ impl PrefixedStream {
     }
 
     /// Waits for the first byte without reading it.
-    pub async fn readable(&self) -> io::Result<()> {
+    pub(crate) async fn readable(&self) -> io::Result<()> {
         if self.prefix.is_none() {
             self.stream.readable().await
         } else {
@@ -316,12 +316,12 @@ impl AsyncWrite for Socket {
 }
 
 /// MQTT directly over the socket.
-pub struct StreamTransport {
+pub(crate) struct StreamTransport {
     socket: Socket,
 }
 
 impl StreamTransport {
-    pub fn new(socket: Socket) -> Self {
+    pub(crate) fn new(socket: Socket) -> Self {
         Self { socket }
     }
 }

@@ -12,7 +12,8 @@ mod watchers;
 use std::sync::Arc;
 
 pub use feed::{Feed, Page, Update};
-pub use render::{is_presence_message, message, sync_message};
+pub(crate) use render::is_presence_message;
+pub use render::{message, sync_message};
 pub(crate) use watchers::Watchers;
 
 use crate::actor::context::ServerContext;

@@ -108,7 +108,7 @@ pub fn sync_message(messages: u64, now_ms: u64) -> Arc<Message> {
     )
 }
 
-pub fn is_presence_message(message: &Message) -> bool {
+pub(crate) fn is_presence_message(message: &Message) -> bool {
     message.origin == Origin::Broker && is_presence(&message.topic)
 }
 

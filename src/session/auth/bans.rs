@@ -8,7 +8,7 @@ use super::unstable::Cause;
 
 /// Limit on the number of bans. Above it, or above `BYTES_MAX` bytes of names, the bans that end
 /// first are dropped.
-pub const BANS_MAX: usize = 10_000;
+pub(crate) const BANS_MAX: usize = 10_000;
 const BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// The client id or address that a ban applies to.

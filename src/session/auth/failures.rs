@@ -11,7 +11,7 @@ use std::collections::HashMap;
 use troupemq_core::bounded_cache::BoundedCache;
 
 /// Limit on tracked keys.
-pub const ENTRIES_MAX: usize = 20_000;
+pub(crate) const ENTRIES_MAX: usize = 20_000;
 /// A count decays by one per this interval.
 const FORGET_MS: u64 = 1_000;
 /// After this many failures of a user or a password at one address, it is not checked.

@@ -42,7 +42,7 @@ pub fn verify(kept: &Password, password: &[u8]) -> bool {
 }
 
 /// Like [`verify`], for an entry of a Mosquitto password file.
-pub fn verify_mosquitto(kept: &PasswordHash, password: &[u8]) -> bool {
+pub(crate) fn verify_mosquitto(kept: &PasswordHash, password: &[u8]) -> bool {
     if password.len() > PASSWORD_LEN_MAX {
         return false;
     }
@@ -59,7 +59,7 @@ pub fn verify_mosquitto(kept: &PasswordHash, password: &[u8]) -> bool {
 }
 
 /// Spends the time of a failed verification, to hide that a user does not exist.
-pub fn dummy_verify(iterations: u32, password: &[u8]) {
+pub(crate) fn dummy_verify(iterations: u32, password: &[u8]) {
     let hash = Hash {
         salt: [0; 32].into(),
         iterations,

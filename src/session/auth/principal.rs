@@ -185,7 +185,7 @@ impl Principal {
 
     /// Marks the user name in CONNECT as a secret.
     #[must_use]
-    pub fn hiding_the_claimed_name(self) -> Self {
+    pub(crate) fn hiding_the_claimed_name(self) -> Self {
         Self {
             hides_claimed_name: true,
             ..self
@@ -198,7 +198,7 @@ impl Principal {
     }
 
     /// Whether the user name in CONNECT is a secret.
-    pub fn hides_claimed_name(&self) -> bool {
+    pub(crate) fn hides_claimed_name(&self) -> bool {
         self.hides_claimed_name
     }
 
@@ -345,7 +345,7 @@ impl Principal {
     /// [`Self::may_receive`]. A Mosquitto ACL then allows any subscription that is not shared. A
     /// shared one takes messages from other clients, so it needs one rule that allows its whole
     /// filter.
-    pub fn may_subscribe_filtered(&self, asked: &SubscriptionFilter, qos: QoS) -> bool {
+    pub(crate) fn may_subscribe_filtered(&self, asked: &SubscriptionFilter, qos: QoS) -> bool {
         match &self.acl {
             Some(acl) => {
                 !self.asks_service() && (asked.share.is_none() || acl.covers(&asked.filter))

@@ -31,7 +31,7 @@ pub enum Mechanism {
 
 impl Mechanism {
     /// Looks a mechanism up by its Authentication Method name.
-    pub fn named(method: &str) -> Option<Self> {
+    pub(crate) fn named(method: &str) -> Option<Self> {
         match method {
             "SCRAM-SHA-256" => Some(Self::Sha256),
             "SCRAM-SHA-512" => Some(Self::Sha512),
@@ -40,7 +40,7 @@ impl Mechanism {
     }
 
     /// Bytes of a key.
-    pub fn key_len(self) -> usize {
+    pub(crate) fn key_len(self) -> usize {
         match self {
             Self::Sha256 => digest::SHA256_OUTPUT_LEN,
             Self::Sha512 => digest::SHA512_OUTPUT_LEN,
@@ -286,7 +286,7 @@ fn is_nonce(text: &str) -> bool {
 
 /// A verifier for an unknown user. It is the same on every attempt, and no proof matches it.
 /// `secret` is a per-process key.
-pub fn decoy_verifier(
+pub(crate) fn decoy_verifier(
     mechanism: Mechanism,
     secret: &hmac::Key,
     user: &str,

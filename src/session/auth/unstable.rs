@@ -11,7 +11,7 @@ use std::hash::Hash;
 use bytestring::ByteString;
 
 /// Limit on tracked client ids. The most recently connected are kept.
-pub const ENTRIES_MAX: usize = 100_000;
+pub(crate) const ENTRIES_MAX: usize = 100_000;
 /// Limit on the addresses reported per client id.
 const ADDRESSES_MAX: usize = 4;
 

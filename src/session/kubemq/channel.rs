@@ -58,7 +58,7 @@ pub fn pattern_of(topic: &str) -> Option<Pattern> {
 
 /// Whether a canonical filter matches a canonical topic. Unlike in MQTT, `#` needs at least one
 /// level.
-pub fn matches(filter: &str, topic: &str) -> bool {
+pub(crate) fn matches(filter: &str, topic: &str) -> bool {
     let levels = |text: &str| text.bytes().filter(|byte| *byte == b'/').count();
     topic_filter::matches(filter, topic)
         && (!filter.ends_with('#') || levels(topic) >= levels(filter))

@@ -13,7 +13,7 @@ mod subscriptions;
 mod grammar_test;
 
 pub use filter::Subscribed;
-pub use publish::{Destination, Publication, USER_PROPERTIES_MAX, USER_PROPERTY_BYTES_MAX};
+pub use publish::{Destination, Publication};
 pub use subscriptions::marker;
 pub use subscriptions::{Stored, Subscriptions, is_marker};
 pub use troupemq_core::replica::channel::Pattern;

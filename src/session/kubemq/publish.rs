@@ -6,9 +6,9 @@ use super::{Grammar, GrammarRefusal, Pattern, canonical, check_reserved, is_own_
 use crate::mqtt::{Message, ProtocolVersion, UserProperties, topic_name};
 
 /// The most user properties of one message.
-pub const USER_PROPERTIES_MAX: usize = 32;
+pub(crate) const USER_PROPERTIES_MAX: usize = 32;
 /// The most bytes in the names and values of a message's user properties.
-pub const USER_PROPERTY_BYTES_MAX: usize = 4096;
+pub(crate) const USER_PROPERTY_BYTES_MAX: usize = 4096;
 
 /// The parts of a PUBLISH or a Will that the grammar examines.
 #[derive(Debug, Clone, Copy)]

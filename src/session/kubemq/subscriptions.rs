@@ -107,7 +107,8 @@ impl Subscriptions {
         self.canonical.len()
     }
 
-    pub fn is_empty(&self) -> bool {
+    #[cfg(test)]
+    pub(crate) fn is_empty(&self) -> bool {
         self.canonical.is_empty()
     }
 

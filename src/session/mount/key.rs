@@ -11,7 +11,7 @@ use troupemq_core::tenant::{KEY_SEPARATOR, KEY_START, key_parts as parts};
 /// The key of a session on a node with mount points. Without a prefix it is the client id. An id
 /// that has the form of a key is wrapped even then, so that no client can name the session of a
 /// tenant.
-pub fn session_key(prefix: &str, client_id: &ByteString) -> ByteString {
+pub(crate) fn session_key(prefix: &str, client_id: &ByteString) -> ByteString {
     wrapped(prefix, client_id).unwrap_or_else(|| client_id.clone())
 }
 

@@ -11,7 +11,8 @@ use std::sync::Arc;
 use bytestring::ByteString;
 use troupemq_core::fault_injection::{RoutingFault, is_routing_fault};
 
-pub use key::{own_client_id, session_key, split_key};
+pub(crate) use key::session_key;
+pub use key::{own_client_id, split_key};
 
 use crate::mqtt::{Message, ReasonCode, SubscriptionFilter, UserProperties};
 use crate::signal::Receiver;
@@ -48,7 +49,7 @@ impl MountPoint {
         }
     }
 
-    pub fn shares_client_ids(&self) -> bool {
+    pub(crate) fn shares_client_ids(&self) -> bool {
         self.shares_client_ids
     }
 
@@ -57,7 +58,7 @@ impl MountPoint {
     }
 
     /// The full topic of a message from the client. `None` if it is too long.
-    pub fn mount_topic(&self, topic: &str) -> Option<ByteString> {
+    pub(crate) fn mount_topic(&self, topic: &str) -> Option<ByteString> {
         if is_routing_fault(RoutingFault::PrefixInLowerCase) {
             return Some((self.prefix.to_lowercase() + topic).into());
         }

@@ -206,7 +206,7 @@ impl Outbound {
             }
         };
         let max_bytes = max_bytes.min(peer.max_packet_size_bytes());
-        if !codec::encode_delivery_with_topic(
+        if !codec::encode_delivery(
             delivery,
             topic,
             packet_id,

@@ -73,7 +73,8 @@ const WITHOUT_IDENTITY: Seen<'static> = Seen::Unchecked {
 
 /// Checks the directory. Damage goes into the report, and an error means that the check could not
 /// run. The scratch copy is made in the first directory of `scratch` that has space for it.
-pub fn run(path: &Path, scratch: &[PathBuf]) -> Result<Report, StorageError> {
+#[cfg(test)]
+pub(crate) fn run(path: &Path, scratch: &[PathBuf]) -> Result<Report, StorageError> {
     let mut first = Vec::new();
     let mut more = 0_u64;
     let mut keep = |seen: Seen<'_>| {

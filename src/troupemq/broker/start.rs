@@ -216,8 +216,7 @@ impl<'a> Startup<'a> {
         let hooks: Arc<dyn Hooks> = Arc::new(NodeHooks(Arc::clone(node)));
         let zone = self.settings.cluster.zone.clone();
         let settings = settings::cluster(self.settings, storage.identity().shards);
-        let starting =
-            Cluster::start_in_zone(settings, zone, Arc::clone(storage), Arc::clone(&hooks));
+        let starting = Cluster::start(settings, zone, Arc::clone(storage), Arc::clone(&hooks));
         let cluster = runtime
             .spawn(starting)
             .await?

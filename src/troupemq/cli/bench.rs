@@ -60,7 +60,7 @@ enum BenchCommand {
 
 // The scenarios that need only MQTT. No doc comment: clap would use it as the description of `bench`.
 #[derive(Debug, Clone, PartialEq, Eq, Subcommand)]
-pub enum MqttCommand {
+pub(crate) enum MqttCommand {
     /// Measure the connect rate and the time from SYN to CONNACK
     #[command(after_long_help = help::CONNECT)]
     Connect(ConnectArgs),
@@ -199,7 +199,7 @@ pub struct ServerArgs {
 }
 
 /// Runs the scenario and returns the exit status.
-pub fn run(arguments: &BenchArgs) -> ExitCode {
+pub(crate) fn run(arguments: &BenchArgs) -> ExitCode {
     ExitCode::from(bench(
         &arguments.command,
         &mut io::stdout(),

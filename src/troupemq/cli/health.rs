@@ -53,7 +53,7 @@ Exit status: 0 up, 1 down or no response, 2 usage error.";
 const ANSWER_MAX: u64 = 1 << 20;
 const NOT_HEALTH: &str = "the response is not from a health API";
 
-pub fn run(arguments: &HealthArgs) -> ExitCode {
+pub(crate) fn run(arguments: &HealthArgs) -> ExitCode {
     match query(arguments) {
         Ok(verdict) => {
             write_line(&mut io::stdout(), &verdict.text);

@@ -48,7 +48,7 @@ Examples:
 Exit status: 0 success, 1 dead letters remain or MongoDB failed, 2 configuration or usage error.";
 
 impl MongoCommand {
-    pub fn run(self) -> ExitCode {
+    pub(crate) fn run(self) -> ExitCode {
         let Self::Replay(arguments) = self;
         let config = match sections::schema().load(&arguments.config, config::process_env) {
             Ok(config) => config,

@@ -14,7 +14,7 @@ use super::{definition, write_line};
 use crate::config::AddedChapter;
 
 /// Prints the reference of this version.
-pub fn run() -> ExitCode {
+pub(crate) fn run() -> ExitCode {
     write_line(&mut io::stdout(), document().trim_end());
     ExitCode::SUCCESS
 }

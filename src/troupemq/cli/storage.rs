@@ -86,7 +86,7 @@ Examples:
 Exit status: 0 success, 1 nothing was done (--yes is missing, or --lose-all is missing for a node without peers), 2 the directory is missing, in use, not accessible, of a newer release or not a data directory.";
 
 /// Runs the command and returns the exit status.
-pub fn run(command: &StorageCommand) -> ExitCode {
+pub(crate) fn run(command: &StorageCommand) -> ExitCode {
     crate::storage::access::restrict_new_files();
     let mut out = io::stdout();
     let mut err = io::stderr();

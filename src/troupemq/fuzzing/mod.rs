@@ -32,7 +32,7 @@ pub use troupemq_admin::backup::fuzz::backup;
 pub use troupemq_admin::service::fuzz::user_import;
 pub use troupemq_config::tls::fuzz::key_store;
 pub use troupemq_connectors::bridge::fuzz::bridge_packet;
-pub use troupemq_core::draw::Draw;
+pub(crate) use troupemq_core::draw::Draw;
 pub use troupemq_http::sse::fuzz::http_head;
 pub use troupemq_lab::fuzz::{capture, reassembly};
 pub use troupemq_storage::fuzz::stored_file;

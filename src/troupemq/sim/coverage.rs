@@ -8,15 +8,15 @@ use std::fmt;
 pub struct Coverage(BTreeMap<&'static str, u64>);
 
 impl Coverage {
-    pub fn add(&mut self, what: &'static str, count: u64) {
+    pub(crate) fn add(&mut self, what: &'static str, count: u64) {
         *self.0.entry(what).or_default() += count;
     }
 
-    pub fn hit(&mut self, what: &'static str) {
+    pub(crate) fn hit(&mut self, what: &'static str) {
         self.add(what, 1);
     }
 
-    pub fn count(&self, what: &str) -> u64 {
+    pub(crate) fn count(&self, what: &str) -> u64 {
         self.0.get(what).copied().unwrap_or(0)
     }
 

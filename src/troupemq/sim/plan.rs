@@ -10,13 +10,13 @@ use rand::rngs::StdRng;
 use crate::sim::faults::Fault;
 use crate::sim::machine::node::SHARDS;
 
-pub const MIB: u64 = 1024 * 1024;
-pub const STRATEGIES: &[&str] = &["discard", "discard-oldest", "reject"];
+pub(crate) const MIB: u64 = 1024 * 1024;
+pub(crate) const STRATEGIES: &[&str] = &["discard", "discard-oldest", "reject"];
 
 /// A part of the broker, with the clients that use it. Every run has publishers, persistent
 /// subscribers, a shared subscription and Wills.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Feature {
+pub(crate) enum Feature {
     /// A client keeps adding subscriptions, to which every node publishes at once.
     Probes,
     /// Devices have retained Wills and births, and publishers race on retained topics.
@@ -58,7 +58,7 @@ pub enum Feature {
 }
 
 impl Feature {
-    pub const ALL: [Self; 19] = [
+    pub(crate) const ALL: [Self; 19] = [
         Self::Probes,
         Self::Devices,
         Self::Retained,
@@ -92,7 +92,7 @@ impl Feature {
 
 /// How the faults follow each other.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Schedule {
+pub(crate) enum Schedule {
     /// In any order, and some last long. The clients publish less, because they are many.
     Random,
     InTurn,
@@ -102,7 +102,7 @@ pub enum Schedule {
 
 /// The settings of `<queued-messages>`.
 #[derive(Debug, Clone)]
-pub struct QueueLimits {
+pub(crate) struct QueueLimits {
     pub messages_max: u32,
     pub strategy: &'static str,
     pub grace_period_s: u32,
@@ -112,7 +112,7 @@ pub struct QueueLimits {
 }
 
 #[derive(Debug, Clone)]
-pub struct Plan {
+pub(crate) struct Plan {
     pub shards: u16,
     pub features: BTreeSet<Feature>,
     pub faults: Vec<Fault>,
@@ -139,7 +139,7 @@ pub struct Plan {
 
 impl Plan {
     /// A plan with the default limits, which injects its faults in turn.
-    pub fn fixed(features: &[Feature], faults: &[Fault], pause_ms: u64) -> Self {
+    pub(crate) fn fixed(features: &[Feature], faults: &[Fault], pause_ms: u64) -> Self {
         Self {
             shards: SHARDS,
             features: features.iter().copied().collect(),
@@ -167,7 +167,7 @@ impl Plan {
 
     /// Takes about half of the features and half of the faults (swarm testing). With all of them in
     /// every run, frequent faults would keep the rare ones from meeting.
-    pub fn draw(rng: &mut StdRng) -> Self {
+    pub(crate) fn draw(rng: &mut StdRng) -> Self {
         let features: Vec<Feature> = Feature::ALL.into_iter().filter(|_| rng.random()).collect();
         let all = Fault::WEIGHTS.iter().map(|(fault, _)| *fault);
         let faults: Vec<Fault> = all.filter(|_| rng.random()).collect();
@@ -192,7 +192,7 @@ impl Plan {
     }
 
     /// Adds features that need short queues.
-    pub fn at_limits(mut self, features: &[Feature], grace_period_s: u32) -> Self {
+    pub(crate) fn at_limits(mut self, features: &[Feature], grace_period_s: u32) -> Self {
         self.features.extend(features);
         self.queues.messages_max = 40;
         self.queues.grace_period_s = grace_period_s;
@@ -202,19 +202,19 @@ impl Plan {
         self
     }
 
-    pub fn disk_reserve_bytes(&self) -> Option<u64> {
+    pub(crate) fn disk_reserve_bytes(&self) -> Option<u64> {
         self.volume_bytes.map(|bytes| bytes / 3)
     }
 
-    pub fn has(&self, feature: Feature) -> bool {
+    pub(crate) fn has(&self, feature: Feature) -> bool {
         self.features.contains(&feature)
     }
 
-    pub fn is_drawn(&self) -> bool {
+    pub(crate) fn is_drawn(&self) -> bool {
         self.schedule == Schedule::Random
     }
 
-    pub fn steps_clocks(&self) -> bool {
+    pub(crate) fn steps_clocks(&self) -> bool {
         self.faults.iter().any(|fault| {
             matches!(
                 fault,
@@ -225,14 +225,14 @@ impl Plan {
 
     /// Whether a stored queue may be full. Otherwise a dropped message is a failure, even if it is
     /// reported.
-    pub fn may_fill_queues(&self) -> bool {
+    pub(crate) fn may_fill_queues(&self) -> bool {
         self.queues.has_small_budgets || self.queues.messages_max < 1_000
     }
 
     /// Whether a session or shared subscription may have dropped an acknowledged message in a run
     /// of this length. A step of the clocks can end a grace period if the nodes restart. `oracle::grace`
     /// checks each drop.
-    pub fn may_have_dropped(&self, run_ms: u64) -> bool {
+    pub(crate) fn may_have_dropped(&self, run_ms: u64) -> bool {
         let is_in_grace_period = run_ms < u64::from(self.queues.grace_period_s) * 1_000
             && !self.queues.has_small_budgets
             && !self.has(Feature::LowSpace)
@@ -242,14 +242,14 @@ impl Plan {
 }
 
 /// The number of shards for a seed. Most have one, like a cluster with the default settings.
-pub fn shards_for(seed: u64) -> u16 {
+pub(crate) fn shards_for(seed: u64) -> u16 {
     match seed % 5 {
         2 | 4 => SHARDS,
         _ => 1,
     }
 }
 
-pub fn one_of<T: Copy>(rng: &mut StdRng, values: &[T]) -> T {
+pub(crate) fn one_of<T: Copy>(rng: &mut StdRng, values: &[T]) -> T {
     values[rng.random_range(0..values.len())]
 }
 

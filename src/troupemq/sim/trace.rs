@@ -9,7 +9,7 @@ use xxhash_rust::xxh3::Xxh3;
 /// Maximum lines kept for failure reports and comparisons.
 const LINES_MAX: usize = 100_000;
 
-pub struct Trace {
+pub(crate) struct Trace {
     hash: Xxh3,
     lines: VecDeque<String>,
     /// Whether to also print each line to standard error.
@@ -17,7 +17,7 @@ pub struct Trace {
 }
 
 impl Trace {
-    pub fn new(aloud: bool) -> Self {
+    pub(crate) fn new(aloud: bool) -> Self {
         Self {
             hash: Xxh3::new(),
             lines: VecDeque::new(),
@@ -25,7 +25,7 @@ impl Trace {
         }
     }
 
-    pub fn record(&mut self, now_ms: u64, what: fmt::Arguments<'_>) {
+    pub(crate) fn record(&mut self, now_ms: u64, what: fmt::Arguments<'_>) {
         let line = format!("{:>9.3} {what}", now_ms as f64 / 1000.0);
         self.hash.update(line.as_bytes());
         if self.aloud {
@@ -37,11 +37,11 @@ impl Trace {
         self.lines.push_back(line);
     }
 
-    pub fn hash(&self) -> u64 {
+    pub(crate) fn hash(&self) -> u64 {
         self.hash.digest()
     }
 
-    pub fn last(&self, lines: usize) -> Vec<String> {
+    pub(crate) fn last(&self, lines: usize) -> Vec<String> {
         self.lines
             .iter()
             .skip(self.lines.len().saturating_sub(lines))

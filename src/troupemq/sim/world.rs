@@ -39,7 +39,7 @@ const REST_MS: u64 = 11_000;
 /// An idle cluster must acknowledge a message within this time.
 const ACCEPT_MS_MAX: u64 = 5_000;
 
-pub struct World {
+pub(crate) struct World {
     pub plan: Rc<Plan>,
     pub now_ms: u64,
     pub rng: StdRng,

@@ -34,7 +34,7 @@ async fn connect(trio: &Trio, options: &Options) -> Client {
 }
 
 /// Call it before the publisher starts.
-pub async fn open(trio: &Trio) {
+pub(crate) async fn open(trio: &Trio) {
     for (id, filter, _) in QUEUES {
         let mut client = connect(trio, &Options::v5(id).persistent()).await;
         client.subscribe(filter, AtLeastOnce).await;
@@ -44,7 +44,7 @@ pub async fn open(trio: &Trio) {
 
 /// Takes a few messages from each queue, ends it, and checks its account. The publisher must have
 /// finished.
-pub async fn close(trio: &Trio, records: &[Record]) -> Vec<Fault> {
+pub(crate) async fn close(trio: &Trio, records: &[Record]) -> Vec<Fault> {
     let published = |lives: Lives| {
         lives.clients[PUBLISHER]
             .published

@@ -30,7 +30,7 @@ const OUT_FILTER: &str = "out/#";
 const FROM_BRIDGE: &str = "from-bridge";
 const FROM_KAFKA: &str = "from-kafka";
 
-pub struct Connectors {
+pub(crate) struct Connectors {
     webhook: webhook::receiver::Receiver,
     mosquitto: Mosquitto,
     kafka: Mock,
@@ -44,7 +44,7 @@ pub struct Connectors {
 
 impl Connectors {
     /// Starts the other systems, and adds the connectors to the nodes, which must not run yet.
-    pub fn configure(islands: &mut Islands) -> Self {
+    pub(crate) fn configure(islands: &mut Islands) -> Self {
         let webhook = webhook::receiver::Receiver::start(|_| (200, ""));
         let mosquitto = Mosquitto::new("", "");
         let kafka = Mock::new(1, &[("out", 1), (FROM_KAFKA, 1)]);
@@ -97,7 +97,7 @@ impl Connectors {
         }
     }
 
-    pub async fn start(&self, workload: &mut Workload, trio: &Trio) {
+    pub(crate) async fn start(&self, workload: &mut Workload, trio: &Trio) {
         let nodes = &trio.all_mqtt();
         let remote = &[self.mosquitto.address];
         workload
@@ -159,7 +159,7 @@ impl Connectors {
     }
 
     /// Adds the new messages of the webhook, Kafka and MongoDB to the history.
-    pub fn record(&mut self, recorder: &Recorder) {
+    pub(crate) fn record(&mut self, recorder: &Recorder) {
         let text = |value: &Value| value.as_str().expect("a string").to_owned();
         let posted = self.webhook.accepted();
         let mut messages: Vec<_> = posted

@@ -16,13 +16,13 @@ use crate::harness::script::{Running, start};
 use crate::harness::{SOON, wait};
 
 /// Forwards until it is dropped.
-pub struct Forwarder {
+pub(crate) struct Forwarder {
     _process: Running,
     _home: TempDir,
 }
 
 impl Forwarder {
-    pub fn start(net: &Net, ports: &[u16]) -> Self {
+    pub(crate) fn start(net: &Net, ports: &[u16]) -> Self {
         let outside = net.address(CLIENTS);
         let mut text = "global\n nbthread 1\n maxconn 500\n".to_owned();
         text +=

@@ -26,7 +26,7 @@ const JOBS: &str = "queues/jobs";
 const TASKS: &str = "queues/tasks";
 
 /// Opens the listener with the grammar and the gRPC port, on the node's own address.
-pub fn configure(config: &mut Config) {
+pub(crate) fn configure(config: &mut Config) {
     let address = config.address().to_string();
     enable(
         config,
@@ -43,7 +43,7 @@ fn addresses(nodes: &[Node], listener: fn(&Node) -> SocketAddr) -> Vec<SocketAdd
         .collect()
 }
 
-pub async fn start_mqtt(workload: &mut Workload, nodes: &[Node]) {
+pub(crate) async fn start_mqtt(workload: &mut Workload, nodes: &[Node]) {
     let nodes = &addresses(nodes, grammar_address);
     workload
         .subscribe(
@@ -82,7 +82,7 @@ pub async fn start_mqtt(workload: &mut Workload, nodes: &[Node]) {
 }
 
 /// Call it after [`start_mqtt`], whose subscriber of the store gets only new events.
-pub fn start_grpc(workload: &mut Workload, nodes: &[Node]) {
+pub(crate) fn start_grpc(workload: &mut Workload, nodes: &[Node]) {
     workload.publish(
         workload
             .session("job-p2", &addresses(nodes, grammar_address))

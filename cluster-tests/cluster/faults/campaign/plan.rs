@@ -9,15 +9,15 @@ use crate::cluster::faults::random::Random;
 use crate::cluster::faults::schedule::{Action, Role, Step, draw_mixed};
 
 /// The number of faults that are part of every run.
-pub const REQUIRED: usize = 7;
+pub(crate) const REQUIRED: usize = 7;
 /// The number of kinds of faults. A run of this length has each of them.
-pub const KINDS: usize = 16;
+pub(crate) const KINDS: usize = 16;
 /// Enough draws to meet every kind.
 const DRAWS: usize = 1_000;
 
 /// Draws `steps` faults in a random order, each with the pause before it. The required ones are
 /// chosen first, then one of each other kind, then any.
-pub fn draw(seed: u64, steps: usize) -> Vec<(Duration, Action)> {
+pub(crate) fn draw(seed: u64, steps: usize) -> Vec<(Duration, Action)> {
     let mut random = Random::new(seed);
     let mut faults = required(&mut random)
         .map(|action| (Duration::from_millis(500 + random.below(1_000)), action))

@@ -35,7 +35,7 @@ const READ_PAUSE: Duration = Duration::from_millis(80);
 const SILENCE: Duration = Duration::from_secs(1);
 const PING_TIMEOUT: Duration = Duration::from_secs(4);
 
-pub async fn start(workload: &mut Workload, nodes: &[SocketAddr], seed: u64) {
+pub(crate) async fn start(workload: &mut Workload, nodes: &[SocketAddr], seed: u64) {
     for (id, roam) in [(STAYING, None), (ROAMING, Some(Duration::from_secs(4)))] {
         let mut client = workload.session(id, nodes);
         client.subscribe(ALL, AtLeastOnce).await;
@@ -115,7 +115,7 @@ async fn read_slowly(
 }
 
 /// The violations in a history in which all clients but the presence subscribers have left.
-pub fn check(records: &[Record]) -> Vec<Fault> {
+pub(crate) fn check(records: &[Record]) -> Vec<Fault> {
     let lives = Lives::of(records);
     let mut faults = Vec::new();
     let tables = SUBSCRIBERS.map(|subscriber| replay(records, subscriber, &mut faults));

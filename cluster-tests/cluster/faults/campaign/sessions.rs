@@ -17,18 +17,18 @@ use crate::harness::client::Options;
 use crate::harness::events;
 
 /// The subscriber whose shard leader some faults target.
-pub const ROAMING: &str = "roaming";
+pub(crate) const ROAMING: &str = "roaming";
 const PACE: Duration = Duration::from_millis(80);
 /// One client on each node keeps subscribing to new topics.
 const SUBSCRIBING: [&str; NODES] = ["subscribing-1", "subscribing-2", "subscribing-3"];
 
 /// The nodes of two clients, which some faults target.
-pub struct Places {
+pub(crate) struct Places {
     pub publisher: Arc<AtomicUsize>,
     pub subscriber: Arc<AtomicUsize>,
 }
 
-pub async fn start(workload: &mut Workload, nodes: &[SocketAddr]) -> Places {
+pub(crate) async fn start(workload: &mut Workload, nodes: &[SocketAddr]) -> Places {
     let mut places = Places {
         publisher: Arc::default(),
         subscriber: Arc::default(),

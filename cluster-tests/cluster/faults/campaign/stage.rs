@@ -24,7 +24,7 @@ use crate::harness::trio::{leader_of, leaders};
 /// all acknowledged messages and all events to arrive.
 const SETTLE: Duration = Duration::from_secs(60);
 
-pub struct Stage {
+pub(crate) struct Stage {
     workload: Workload,
     places: Places,
     /// `None` if the tests with third-party programs are skipped.
@@ -35,7 +35,7 @@ pub struct Stage {
 impl Stage {
     /// Starts the cluster, with several shards for an odd seed, and the clients.
     /// `None` if the test is skipped.
-    pub async fn start(test: &str, seed: u64) -> Option<Self> {
+    pub(crate) async fn start(test: &str, seed: u64) -> Option<Self> {
         let of_seed = |config: &mut Config| {
             shape(config);
             if !seed.is_multiple_of(2) {
@@ -74,12 +74,12 @@ impl Stage {
         })
     }
 
-    pub fn recorder(&self) -> &Recorder {
+    pub(crate) fn recorder(&self) -> &Recorder {
         &self.workload.recorder
     }
 
     /// Injects one fault, undoes it, and waits until the cluster has recovered.
-    pub fn inject(&mut self, action: Action) -> Option<Fault> {
+    pub(crate) fn inject(&mut self, action: Action) -> Option<Fault> {
         block_in_place(|| {
             self.recorder().fault(format!("{action}"));
             match action {
@@ -186,7 +186,7 @@ impl Stage {
     }
 
     /// Verifies the history until no violation is of a rule that is `awaited`, or the time is up.
-    pub async fn settle(&mut self, awaited: impl Fn(Rule) -> bool) -> Vec<Fault> {
+    pub(crate) async fn settle(&mut self, awaited: impl Fn(Rule) -> bool) -> Vec<Fault> {
         let began = Instant::now();
         loop {
             tokio::time::sleep(Duration::from_secs(1)).await;
@@ -219,7 +219,7 @@ impl Stage {
     }
 
     /// Lets the senders finish and the remaining messages arrive. Returns the violations.
-    pub async fn end(mut self) -> Vec<Fault> {
+    pub(crate) async fn end(mut self) -> Vec<Fault> {
         let began = Instant::now();
         self.settle(|rule| rule == Rule::Traffic).await;
         println!(

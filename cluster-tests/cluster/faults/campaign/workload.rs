@@ -13,14 +13,14 @@ use crate::cluster::faults::verifier::{Fault, Receiver, Rule, Setting, verify};
 use crate::harness::client::Options;
 
 /// The time between two messages of a sender to a queue, store or connector.
-pub const PACE: Duration = Duration::from_millis(150);
+pub(crate) const PACE: Duration = Duration::from_millis(150);
 /// The client that reads the lifecycle events and wills.
-pub const WATCHER: &str = "watcher";
+pub(crate) const WATCHER: &str = "watcher";
 /// An isolated node serves for at most its lease, and is not declared dead before that.
 const STALE_CONNECTION_MS: u64 = 3_000;
 const TRAFFIC_MIN: usize = 30;
 
-pub struct Workload {
+pub(crate) struct Workload {
     pub recorder: Recorder,
     seed: u64,
     setting: Setting,
@@ -33,23 +33,23 @@ pub struct Workload {
 
 /// Clients that are stopped together.
 #[derive(Default)]
-pub struct Tasks {
+pub(crate) struct Tasks {
     stop: watch::Sender<bool>,
     running: Vec<JoinHandle<()>>,
 }
 
 impl Tasks {
     /// Becomes true when the clients are to stop.
-    pub fn stopped(&self) -> watch::Receiver<bool> {
+    pub(crate) fn stopped(&self) -> watch::Receiver<bool> {
         self.stop.subscribe()
     }
 
-    pub fn spawn(&mut self, client: impl Future<Output = ()> + Send + 'static) {
+    pub(crate) fn spawn(&mut self, client: impl Future<Output = ()> + Send + 'static) {
         self.running.push(tokio::spawn(client));
     }
 
     /// Stops the clients and waits for them.
-    pub async fn finish(&mut self, within: Duration) -> Option<Fault> {
+    pub(crate) async fn finish(&mut self, within: Duration) -> Option<Fault> {
         self.stop.send_replace(true);
         let deadline = tokio::time::Instant::now() + within;
         let mut stuck = 0;
@@ -70,7 +70,7 @@ impl Tasks {
 }
 
 impl Workload {
-    pub fn new(seed: u64) -> Self {
+    pub(crate) fn new(seed: u64) -> Self {
         let setting = Setting {
             watcher: Some(WATCHER),
             stale_connection_ms: STALE_CONNECTION_MS,
@@ -88,20 +88,26 @@ impl Workload {
     }
 
     /// Has the verifier check these receivers.
-    pub fn expect(&mut self, receivers: &[Receiver]) {
+    pub(crate) fn expect(&mut self, receivers: &[Receiver]) {
         self.setting.receivers.extend(receivers);
     }
 
-    pub fn client(&self, options: Options, addresses: &[SocketAddr]) -> RecordedClient {
+    pub(crate) fn client(&self, options: Options, addresses: &[SocketAddr]) -> RecordedClient {
         RecordedClient::new(options, addresses.to_vec(), &self.recorder, self.seed)
     }
 
     /// An MQTT 5 client with a persistent session.
-    pub fn session(&self, id: &str, addresses: &[SocketAddr]) -> RecordedClient {
+    pub(crate) fn session(&self, id: &str, addresses: &[SocketAddr]) -> RecordedClient {
         self.client(Options::v5(id).persistent(), addresses)
     }
 
-    pub fn publish(&mut self, client: RecordedClient, topic: &str, qos: QoS, pace: Duration) {
+    pub(crate) fn publish(
+        &mut self,
+        client: RecordedClient,
+        topic: &str,
+        qos: QoS,
+        pace: Duration,
+    ) {
         self.senders.spawn(client.publish_numbers(
             topic.to_owned(),
             qos,
@@ -112,7 +118,7 @@ impl Workload {
 
     /// Subscribes, and then receives in the background. The client reconnects about every
     /// `roam_ms`.
-    pub async fn subscribe(
+    pub(crate) async fn subscribe(
         &mut self,
         mut client: RecordedClient,
         filters: &[&str],
@@ -127,7 +133,7 @@ impl Workload {
     }
 
     /// The violations in the history so far.
-    pub fn verify(&self) -> Vec<Fault> {
+    pub(crate) fn verify(&self) -> Vec<Fault> {
         verify(&self.recorder.records(), &self.setting)
     }
 }

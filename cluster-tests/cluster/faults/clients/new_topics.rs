@@ -19,14 +19,14 @@ const PATIENCE: Duration = Duration::from_secs(20);
 
 /// A topic whose SUBACK has just arrived.
 #[derive(Debug, Clone)]
-pub struct NewTopic {
+pub(crate) struct NewTopic {
     subscribers_node: usize,
     topic: String,
 }
 
 impl RecordedClient {
     /// Subscribes to new topics until stopped, and announces each one.
-    pub async fn subscribe_to_new_topics(
+    pub(crate) async fn subscribe_to_new_topics(
         &mut self,
         node: usize,
         topics: broadcast::Sender<NewTopic>,
@@ -60,7 +60,7 @@ impl RecordedClient {
     }
 
     /// Publishes once to each topic that a client of another node announces, until stopped.
-    pub async fn publish_to_new_topics(
+    pub(crate) async fn publish_to_new_topics(
         mut self,
         node: usize,
         mut topics: broadcast::Receiver<NewTopic>,

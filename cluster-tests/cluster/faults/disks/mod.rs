@@ -17,7 +17,7 @@ use crate::harness::{SOON, repository};
 const STALL: Duration = Duration::from_secs(24 * 3600);
 
 /// Compiles a C file below `cluster-tests/` to a library for `LD_PRELOAD` in `folder`.
-pub fn compile_library(source: &str, folder: &Path) -> PathBuf {
+pub(crate) fn compile_library(source: &str, folder: &Path) -> PathBuf {
     let library = folder.join("preload.so");
     let compiled = run(
         Command::new("cc")
@@ -31,15 +31,15 @@ pub fn compile_library(source: &str, folder: &Path) -> PathBuf {
 }
 
 /// The disks of a cluster's nodes. The directory holds the library and its control files.
-pub struct Disks(TempDir);
+pub(crate) struct Disks(TempDir);
 
 impl Disks {
     /// Takes effect at each node's next start.
-    pub fn of(trio: &mut Trio) -> Self {
+    pub(crate) fn of(trio: &mut Trio) -> Self {
         Self::of_nodes(&mut trio.nodes)
     }
 
-    pub fn of_nodes(nodes: &mut [Node]) -> Self {
+    pub(crate) fn of_nodes(nodes: &mut [Node]) -> Self {
         let disks = Self(
             tempfile::Builder::new()
                 .prefix("troupemq-")
@@ -61,24 +61,24 @@ impl Disks {
     }
 
     /// Delays each flush of the node.
-    pub fn delay(&self, node: usize, per_flush: Duration) {
+    pub(crate) fn delay(&self, node: usize, per_flush: Duration) {
         let next = self.file("next", node);
         fs::write(&next, per_flush.as_millis().to_string()).expect("a control file");
         fs::rename(next, self.file("delay", node)).expect("a control file");
     }
 
     /// Blocks each flush of the node until `restore`.
-    pub fn stall(&self, node: usize) {
+    pub(crate) fn stall(&self, node: usize) {
         self.delay(node, STALL);
     }
 
     /// Ends the delay, also for the flushes that are waiting.
-    pub fn restore(&self, node: usize) {
+    pub(crate) fn restore(&self, node: usize) {
         self.delay(node, Duration::ZERO);
     }
 
     /// How many flushes of the node have been delayed or blocked so far.
-    pub fn delayed_flushes(&self, node: usize) -> u64 {
+    pub(crate) fn delayed_flushes(&self, node: usize) -> u64 {
         fs::metadata(self.file("count", node)).map_or(0, |file| file.len())
     }
 

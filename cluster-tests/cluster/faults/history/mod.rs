@@ -14,7 +14,7 @@ use crate::harness::client::{Seen, Tap};
 use crate::harness::repository;
 
 #[derive(Debug, Clone, PartialEq)]
-pub struct Record {
+pub(crate) struct Record {
     /// Milliseconds since the history began.
     pub at_ms: u64,
     /// Empty if the record does not belong to a client.
@@ -25,7 +25,7 @@ pub struct Record {
 }
 
 #[derive(Debug, Clone, PartialEq)]
-pub enum What {
+pub(crate) enum What {
     Sent(Packet),
     Received(Packet),
     /// The client closed the socket. After DISCONNECT, it first waits for the broker to close it.
@@ -50,7 +50,7 @@ pub enum What {
 
 /// Records a history. Clones write to the same one.
 #[derive(Clone)]
-pub struct Recorder(Arc<Inner>);
+pub(crate) struct Recorder(Arc<Inner>);
 
 struct Inner {
     began: Instant,
@@ -60,14 +60,14 @@ struct Inner {
 
 /// Records the events of one connection.
 #[derive(Clone)]
-pub struct ConnectionLog {
+pub(crate) struct ConnectionLog {
     recorder: Recorder,
     client: Arc<str>,
     connection: u32,
 }
 
 impl Recorder {
-    pub fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self(Arc::new(Inner {
             began: Instant::now(),
             records: Mutex::default(),
@@ -76,7 +76,7 @@ impl Recorder {
     }
 
     /// Starts the log of a client's next connection.
-    pub fn connection_log(&self, client: &str) -> ConnectionLog {
+    pub(crate) fn connection_log(&self, client: &str) -> ConnectionLog {
         let connection = self.0.connections.fetch_add(1, Ordering::Relaxed) + 1;
         ConnectionLog {
             recorder: self.clone(),
@@ -85,21 +85,21 @@ impl Recorder {
         }
     }
 
-    pub fn fault(&self, what: impl Into<String>) {
+    pub(crate) fn fault(&self, what: impl Into<String>) {
         self.write(Arc::from(""), 0, What::Fault(what.into()));
     }
 
     /// Records a message of a sender or receiver without MQTT.
-    pub fn message(&self, client: &str, what: What) {
+    pub(crate) fn message(&self, client: &str, what: What) {
         self.write(Arc::from(client), 0, what);
     }
 
-    pub fn now_ms(&self) -> u64 {
+    pub(crate) fn now_ms(&self) -> u64 {
         u64::try_from(self.0.began.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 
     /// All records so far.
-    pub fn records(&self) -> Vec<Record> {
+    pub(crate) fn records(&self) -> Vec<Record> {
         self.0.records.lock().expect("not poisoned").clone()
     }
 
@@ -115,7 +115,7 @@ impl Recorder {
     }
 
     /// Writes the violations and the history to `target/histories/` and returns the path.
-    pub fn save(&self, name: &str, violations: impl Iterator<Item = String>) -> PathBuf {
+    pub(crate) fn save(&self, name: &str, violations: impl Iterator<Item = String>) -> PathBuf {
         let folder = repository().join("target/histories");
         let path = folder.join(format!("{name}.txt"));
         let mut text: String = violations.map(|line| line + "\n").collect();
@@ -137,7 +137,7 @@ impl Recorder {
 
 impl ConnectionLog {
     /// A tap that records the connection's packets.
-    pub fn tap(&self) -> Tap {
+    pub(crate) fn tap(&self) -> Tap {
         let connection_log = self.clone();
         Tap::new(move |seen| {
             connection_log.write(match seen {
@@ -149,7 +149,7 @@ impl ConnectionLog {
     }
 
     /// Records that the client closed the socket.
-    pub fn dropped(&self) {
+    pub(crate) fn dropped(&self) {
         self.write(What::Dropped);
     }
 

@@ -13,19 +13,19 @@ mod switch;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
-pub use namespace::permitted;
+pub(crate) use namespace::permitted;
 use namespace::{Address, Namespaces};
 use switch::Switch;
 
 /// The number of nodes. The network's endpoints are the nodes and the clients.
-pub const NODES: usize = 3;
+pub(crate) const NODES: usize = 3;
 /// The endpoint index of the clients.
-pub const CLIENTS: usize = NODES;
-pub const ENDS: usize = NODES + 1;
+pub(crate) const CLIENTS: usize = NODES;
+pub(crate) const ENDS: usize = NODES + 1;
 
 /// What one direction of a link does to packets.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
-pub struct Quality {
+pub(crate) struct Quality {
     pub cut: bool,
     pub delay: Duration,
     /// The maximum random delay added to each packet, which reorders packets.
@@ -36,7 +36,7 @@ pub struct Quality {
 }
 
 impl Quality {
-    pub const CUT: Self = Self {
+    pub(crate) const CUT: Self = Self {
         cut: true,
         delay: Duration::ZERO,
         jitter: Duration::ZERO,
@@ -46,7 +46,7 @@ impl Quality {
 }
 
 /// The namespaces and the switch, which are removed on drop.
-pub struct Net {
+pub(crate) struct Net {
     switch: Switch,
     namespaces: Namespaces,
 }
@@ -54,7 +54,7 @@ pub struct Net {
 impl Net {
     /// `seed` selects the lost and duplicated packets. Panics if namespaces are permitted but
     /// cannot be created.
-    pub fn new(seed: u64) -> Self {
+    pub(crate) fn new(seed: u64) -> Self {
         let (namespaces, devices) = Namespaces::create();
         Self {
             switch: Switch::start(devices, seed),
@@ -62,70 +62,70 @@ impl Net {
         }
     }
 
-    pub fn namespace(&self, node: usize) -> String {
+    pub(crate) fn namespace(&self, node: usize) -> String {
         self.namespaces.name(node)
     }
 
-    pub fn address(&self, node: usize) -> Ipv4Addr {
+    pub(crate) fn address(&self, node: usize) -> Ipv4Addr {
         Address::of(self.namespaces.block, node)
     }
 
-    pub fn addresses(&self) -> Vec<Ipv4Addr> {
+    pub(crate) fn addresses(&self) -> Vec<Ipv4Addr> {
         (0..NODES).map(|node| self.address(node)).collect()
     }
 
     /// Sets the quality of one direction of a link.
-    pub fn set(&self, from: usize, to: usize, quality: Quality) {
+    pub(crate) fn set(&self, from: usize, to: usize, quality: Quality) {
         self.switch.set(from, to, quality);
     }
 
     /// Sets the quality of both directions of a link.
-    pub fn set_pair(&self, a: usize, b: usize, quality: Quality) {
+    pub(crate) fn set_pair(&self, a: usize, b: usize, quality: Quality) {
         self.set(a, b, quality);
         self.set(b, a, quality);
     }
 
     /// Limits the bandwidth of one direction of a link, until its quality is set again.
-    pub fn limit(&self, from: usize, to: usize, kbit_per_s: u32) {
+    pub(crate) fn limit(&self, from: usize, to: usize, kbit_per_s: u32) {
         self.switch.limit(from, to, kbit_per_s);
     }
 
     /// Answers the peers' TCP packets to a node with resets, like a firewall in front of it. The
     /// node's own packets pass, so it sees silence while its peers see refused connections.
-    pub fn reset_towards(&self, node: usize) {
+    pub(crate) fn reset_towards(&self, node: usize) {
         (0..NODES)
             .filter(|other| *other != node)
             .for_each(|other| self.switch.reject(other, node));
     }
 
     /// Cuts a node off from its peers. Clients still reach it.
-    pub fn cut_node(&self, node: usize) {
+    pub(crate) fn cut_node(&self, node: usize) {
         (0..NODES)
             .filter(|other| *other != node)
             .for_each(|other| self.set_pair(node, other, Quality::CUT));
     }
 
     /// Cuts a node off from peers and clients.
-    pub fn isolate(&self, node: usize) {
+    pub(crate) fn isolate(&self, node: usize) {
         (0..ENDS)
             .filter(|other| *other != node)
             .for_each(|other| self.set_pair(node, other, Quality::CUT));
     }
 
     /// Cuts all links between nodes.
-    pub fn cut_all(&self) {
+    pub(crate) fn cut_all(&self) {
         (0..NODES).for_each(|node| self.cut_node(node));
     }
 
     /// Restores all links.
-    pub fn heal(&self) {
+    pub(crate) fn heal(&self) {
         for from in 0..ENDS {
             (0..ENDS).for_each(|to| self.set(from, to, Quality::default()));
         }
     }
 
     /// The numbers of packets received and forwarded in one direction.
-    pub fn carried(&self, from: usize, to: usize) -> (u64, u64) {
+    pub(crate) fn carried(&self, from: usize, to: usize) -> (u64, u64) {
         self.switch.carried(from, to)
     }
 }

@@ -16,7 +16,7 @@ const PREFIX: &str = "tmq";
 const BLOCK: u32 = 16;
 
 /// Why there are no namespaces here; asked once.
-pub fn permitted() -> Result<(), String> {
+pub(crate) fn permitted() -> Result<(), String> {
     static ANSWER: OnceLock<Result<(), String>> = OnceLock::new();
     ANSWER
         .get_or_init(|| {
@@ -46,22 +46,22 @@ pub fn permitted() -> Result<(), String> {
 }
 
 /// Addresses of the ends of a network, counted from 1 in its block.
-pub struct Address;
+pub(crate) struct Address;
 
 impl Address {
-    pub fn of(block: Ipv4Addr, end: usize) -> Ipv4Addr {
+    pub(crate) fn of(block: Ipv4Addr, end: usize) -> Ipv4Addr {
         Ipv4Addr::from(u32::from(block) + 1 + u32::try_from(end).expect("a small number"))
     }
 
     /// The end that an address in the block belongs to.
-    pub fn end(address: Ipv4Addr) -> Option<usize> {
+    pub(crate) fn end(address: Ipv4Addr) -> Option<usize> {
         let end = (u32::from(address) % BLOCK).checked_sub(1)? as usize;
         (end < ENDS).then_some(end)
     }
 }
 
 /// Removed when dropped, with the processes that still live in them.
-pub struct Namespaces {
+pub(crate) struct Namespaces {
     slot: usize,
     /// The first address of the network.
     pub block: Ipv4Addr,
@@ -69,7 +69,7 @@ pub struct Namespaces {
 
 impl Namespaces {
     /// The namespaces, and the devices in the order of the ends.
-    pub fn create() -> (Self, Vec<SyncDevice>) {
+    pub(crate) fn create() -> (Self, Vec<SyncDevice>) {
         static SLOTS: AtomicUsize = AtomicUsize::new(0);
         let slot = SLOTS.fetch_add(1, Ordering::Relaxed);
         let namespaces = Self {
@@ -80,7 +80,7 @@ impl Namespaces {
         (namespaces, devices)
     }
 
-    pub fn name(&self, node: usize) -> String {
+    pub(crate) fn name(&self, node: usize) -> String {
         self.name_of(node)
     }
 

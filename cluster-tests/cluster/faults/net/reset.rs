@@ -10,7 +10,7 @@ const HEADER: u8 = 20;
 
 /// The IPv4 packet that a closed port would answer with (RFC 9293, section 3.10.7.1). Resets and
 /// other protocols get no answer.
-pub fn answer(packet: &[u8]) -> Option<Vec<u8>> {
+pub(crate) fn answer(packet: &[u8]) -> Option<Vec<u8>> {
     let (ip, tcp) = packet.split_at_checked(usize::from(packet.first()? & 0x0F) * 4)?;
     if ip.len().min(tcp.len()) < usize::from(HEADER) || ip[9] != TCP || tcp[13] & RST != 0 {
         return None;

@@ -27,7 +27,7 @@ const BURST: usize = 64;
 /// How often the switch checks whether it should stop.
 const POLL: Duration = Duration::from_millis(50);
 
-pub struct Switch {
+pub(crate) struct Switch {
     shared: Arc<Shared>,
     thread: Option<JoinHandle<()>>,
 }
@@ -75,7 +75,7 @@ impl Bottleneck {
 
 impl Switch {
     /// `devices` are in endpoint order and must be non-blocking.
-    pub fn start(devices: Vec<SyncDevice>, seed: u64) -> Self {
+    pub(crate) fn start(devices: Vec<SyncDevice>, seed: u64) -> Self {
         let table = Table {
             links: Default::default(),
             random: Random::new(seed),
@@ -101,7 +101,7 @@ impl Switch {
     }
 
     /// Also ends a `limit` or `reject` of this direction.
-    pub fn set(&self, from: usize, to: usize, quality: Quality) {
+    pub(crate) fn set(&self, from: usize, to: usize, quality: Quality) {
         let link = &mut self.shared.table.lock().expect("not poisoned").links[from][to];
         *link = Link {
             quality,
@@ -111,7 +111,7 @@ impl Switch {
         };
     }
 
-    pub fn limit(&self, from: usize, to: usize, kbit_per_s: u32) {
+    pub(crate) fn limit(&self, from: usize, to: usize, kbit_per_s: u32) {
         let bottleneck = Bottleneck {
             kbit_per_s,
             idle_at: Instant::now(),
@@ -120,12 +120,12 @@ impl Switch {
             Some(bottleneck);
     }
 
-    pub fn reject(&self, from: usize, to: usize) {
+    pub(crate) fn reject(&self, from: usize, to: usize) {
         self.shared.table.lock().expect("not poisoned").links[from][to].rejects = true;
     }
 
     /// The numbers of packets received and forwarded in one direction.
-    pub fn carried(&self, from: usize, to: usize) -> (u64, u64) {
+    pub(crate) fn carried(&self, from: usize, to: usize) -> (u64, u64) {
         let link = self.shared.table.lock().expect("not poisoned").links[from][to];
         (link.given, link.handed_on)
     }

@@ -4,7 +4,7 @@ use super::{Fault, Rule};
 
 /// The messages of one queue. Its publisher uses QoS 2, so each is queued exactly once.
 #[derive(Debug, Clone, Copy)]
-pub struct Account {
+pub(crate) struct Account {
     pub queue: &'static str,
     pub accepted: u64,
     /// Acknowledged by the receiver.
@@ -15,7 +15,7 @@ pub struct Account {
 }
 
 impl Account {
-    pub fn check(&self) -> Option<Fault> {
+    pub(crate) fn check(&self) -> Option<Fault> {
         let &Self {
             queue,
             accepted,

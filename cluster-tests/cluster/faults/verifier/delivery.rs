@@ -17,7 +17,7 @@ struct Arrivals {
     separate: usize,
 }
 
-pub fn check(lives: &Lives, setting: &Setting, faults: &mut Vec<Fault>) {
+pub(crate) fn check(lives: &Lives, setting: &Setting, faults: &mut Vec<Fault>) {
     let subscribers = lives
         .clients
         .iter()

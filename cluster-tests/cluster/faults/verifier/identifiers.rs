@@ -10,7 +10,7 @@ use troupemq_mqtt::{Packet, QoS};
 use super::life::{Connection, Life, Lives, Outcome, Passed};
 use super::{Fault, Rule};
 
-pub fn check(lives: &Lives, faults: &mut Vec<Fault>) {
+pub(crate) fn check(lives: &Lives, faults: &mut Vec<Fault>) {
     for (id, life) in &lives.clients {
         check_answers(id, life, faults);
         let reads_again =

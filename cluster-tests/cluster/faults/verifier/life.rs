@@ -10,7 +10,7 @@ use crate::cluster::faults::history::{Record, What};
 use crate::harness::client::publish;
 
 /// All clients of a history by id.
-pub struct Lives {
+pub(crate) struct Lives {
     pub clients: BTreeMap<Arc<str>, Life>,
     /// The times of the injected faults.
     pub faults_at_ms: Vec<u64>,
@@ -18,7 +18,7 @@ pub struct Lives {
 
 /// One client.
 #[derive(Default)]
-pub struct Life {
+pub(crate) struct Life {
     /// In the order of their CONNECTs.
     pub connections: Vec<Connection>,
     pub published: Vec<Published>,
@@ -34,7 +34,7 @@ pub struct Life {
 
 impl Life {
     /// The subscriptions that match the topic, including ended ones.
-    pub fn subscriptions_to<'a>(
+    pub(crate) fn subscriptions_to<'a>(
         &'a self,
         topic: &'a str,
     ) -> impl Iterator<Item = &'a Subscribed> + Clone {
@@ -50,7 +50,7 @@ impl Life {
     }
 
     /// The payloads that the application got, in order, each with its stored copy if that is known.
-    pub fn payloads(&self) -> impl Iterator<Item = (&[u8], Option<&str>)> {
+    pub(crate) fn payloads(&self) -> impl Iterator<Item = (&[u8], Option<&str>)> {
         let delivered = self
             .delivered
             .iter()
@@ -63,7 +63,7 @@ impl Life {
     }
 
     /// Whether the client's session outlived each of its connections.
-    pub fn keeps_session(&self) -> bool {
+    pub(crate) fn keeps_session(&self) -> bool {
         self.connections.iter().all(Connection::lasts)
     }
 
@@ -80,7 +80,7 @@ impl Life {
     }
 }
 
-pub struct Connection {
+pub(crate) struct Connection {
     pub connect: Connect,
     pub connect_at_ms: u64,
     pub outcome: Outcome,
@@ -95,13 +95,13 @@ pub struct Connection {
     pub records: Vec<(u64, Passed)>,
 }
 
-pub enum Passed {
+pub(crate) enum Passed {
     Sent(Packet),
     Received(Packet),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Outcome {
+pub(crate) enum Outcome {
     /// CONNACK with success, and its Session Present.
     Accepted(bool),
     Refused,
@@ -111,7 +111,7 @@ pub enum Outcome {
 
 /// One published message, including its retransmissions.
 #[derive(Debug, Clone)]
-pub struct Published {
+pub(crate) struct Published {
     pub message: Publish,
     pub first_sent_ms: u64,
     /// The position in the history, which orders the records of one millisecond.
@@ -122,7 +122,7 @@ pub struct Published {
 }
 
 impl Published {
-    pub fn describe(&self, publisher: &str) -> String {
+    pub(crate) fn describe(&self, publisher: &str) -> String {
         let Self {
             message,
             first_sent_ms,
@@ -146,7 +146,7 @@ impl Published {
 
 /// A message as the application sees it. A QoS 2 retransmission before PUBREL does not count.
 #[derive(Debug, Clone)]
-pub struct Delivered {
+pub(crate) struct Delivered {
     pub at_ms: u64,
     pub message: Publish,
     /// A retransmission: the same message and Packet Identifier, with DUP.
@@ -154,7 +154,7 @@ pub struct Delivered {
 }
 
 #[derive(Debug, Clone)]
-pub struct Subscribed {
+pub(crate) struct Subscribed {
     pub filter: String,
     pub granted: QoS,
     /// The position of the SUBACK in the history.
@@ -167,7 +167,7 @@ pub struct Subscribed {
 
 impl Subscribed {
     /// Name of the group and its filter.
-    pub fn shared(&self) -> Option<(&str, &str)> {
+    pub(crate) fn shared(&self) -> Option<(&str, &str)> {
         self.filter.strip_prefix("$share/")?.split_once('/')
     }
 
@@ -176,7 +176,7 @@ impl Subscribed {
             .map_or(self.filter.as_str(), |(_, filter)| filter)
     }
 
-    pub fn matches(&self, topic: &str) -> bool {
+    pub(crate) fn matches(&self, topic: &str) -> bool {
         let filter = self.topic_filter();
         match filter.strip_suffix("/#") {
             Some(above) => topic
@@ -187,7 +187,7 @@ impl Subscribed {
     }
 
     /// Whether the subscription was active when the message was sent, and still is.
-    pub fn covers(&self, published: &Published) -> bool {
+    pub(crate) fn covers(&self, published: &Published) -> bool {
         self.from_record < published.first_record
             && self.until_ms.is_none()
             && self.matches(&published.message.topic)
@@ -195,12 +195,12 @@ impl Subscribed {
 }
 
 impl Connection {
-    pub fn accepted(&self) -> bool {
+    pub(crate) fn accepted(&self) -> bool {
         matches!(self.outcome, Outcome::Accepted(_))
     }
 
     /// Whether the session outlives this connection.
-    pub fn lasts(&self) -> bool {
+    pub(crate) fn lasts(&self) -> bool {
         match self.connect.protocol.is_v5() {
             true => self
                 .connect
@@ -213,7 +213,7 @@ impl Connection {
 }
 
 impl Lives {
-    pub fn of(records: &[Record]) -> Self {
+    pub(crate) fn of(records: &[Record]) -> Self {
         let mut lives = Self {
             clients: BTreeMap::new(),
             faults_at_ms: Vec::new(),
@@ -237,7 +237,7 @@ impl Lives {
     }
 
     /// Whether a fault was injected within `within_ms` of `at_ms`.
-    pub fn fault_near(&self, at_ms: u64, within_ms: u64) -> bool {
+    pub(crate) fn fault_near(&self, at_ms: u64, within_ms: u64) -> bool {
         self.faults_at_ms
             .iter()
             .any(|fault| fault.abs_diff(at_ms) <= within_ms)

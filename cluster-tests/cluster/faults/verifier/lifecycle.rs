@@ -11,12 +11,12 @@ use crate::harness::client::user_property;
 use crate::harness::events::Event;
 
 /// The name of that user property.
-pub const ATTEMPT: &str = "attempt";
+pub(crate) const ATTEMPT: &str = "attempt";
 
 /// The attempt that was connected, or `None` for a disconnect.
 type Told = Vec<Option<usize>>;
 
-pub fn check(lives: &Lives, watcher: &str, faults: &mut Vec<Fault>) {
+pub(crate) fn check(lives: &Lives, watcher: &str, faults: &mut Vec<Fault>) {
     let Some(watching) = lives.clients.get(watcher) else {
         return;
     };

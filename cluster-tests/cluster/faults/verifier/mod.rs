@@ -20,19 +20,19 @@ mod wills;
 use std::fmt;
 
 use super::history::Record;
-pub use accounts::Account;
-pub use life::Lives;
-pub use lifecycle::ATTEMPT;
+pub(crate) use accounts::Account;
+pub(crate) use life::Lives;
+pub(crate) use lifecycle::ATTEMPT;
 
 /// A violated guarantee.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Fault {
+pub(crate) struct Fault {
     pub rule: Rule,
     pub what: String,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Rule {
+pub(crate) enum Rule {
     /// An acknowledged message has not arrived yet.
     Lost,
     Twice,
@@ -63,7 +63,7 @@ pub enum Rule {
 
 impl Rule {
     /// Whether waiting longer may resolve the violation.
-    pub fn is_missing(self) -> bool {
+    pub(crate) fn is_missing(self) -> bool {
         matches!(
             self,
             Self::Lost | Self::LifecycleMissing | Self::WillMissing | Self::PresenceStale
@@ -79,7 +79,7 @@ impl fmt::Display for Fault {
 
 /// Parameters of the verification.
 #[derive(Debug, Clone)]
-pub struct Setting {
+pub(crate) struct Setting {
     /// The client that reads `$client-events/#` and `wills/#` with QoS 2 and a persistent session.
     pub watcher: Option<&'static str>,
     /// How long a connection may still get responses after it was taken over, also from another
@@ -101,7 +101,7 @@ impl Setting {
 
 /// One client, or several that share the messages.
 #[derive(Debug, Clone, Copy)]
-pub struct Receiver {
+pub(crate) struct Receiver {
     pub clients: &'static [&'static str],
     /// `None` for MQTT subscribers, whose subscriptions say what they must get.
     pub source: Option<Source>,
@@ -109,7 +109,7 @@ pub struct Receiver {
 
 /// A queue, store or connector, which delivers at least once. It exists before the first message.
 #[derive(Debug, Clone, Copy)]
-pub struct Source {
+pub(crate) struct Source {
     /// It takes the messages whose topic begins with this.
     pub prefix: &'static str,
     /// Each publisher's acknowledged messages first arrive in order.
@@ -117,14 +117,14 @@ pub struct Source {
 }
 
 impl Receiver {
-    pub const fn subscribed(clients: &'static [&'static str]) -> Self {
+    pub(crate) const fn subscribed(clients: &'static [&'static str]) -> Self {
         Self {
             clients,
             source: None,
         }
     }
 
-    pub const fn ordered(clients: &'static [&'static str], prefix: &'static str) -> Self {
+    pub(crate) const fn ordered(clients: &'static [&'static str], prefix: &'static str) -> Self {
         Self {
             clients,
             source: Some(Source {
@@ -134,7 +134,7 @@ impl Receiver {
         }
     }
 
-    pub const fn unordered(clients: &'static [&'static str], prefix: &'static str) -> Self {
+    pub(crate) const fn unordered(clients: &'static [&'static str], prefix: &'static str) -> Self {
         Self {
             clients,
             source: Some(Source {
@@ -160,7 +160,7 @@ impl fmt::Display for Receiver {
 }
 
 /// Returns all violations in the history.
-pub fn verify(records: &[Record], setting: &Setting) -> Vec<Fault> {
+pub(crate) fn verify(records: &[Record], setting: &Setting) -> Vec<Fault> {
     let lives = Lives::of(records);
     let mut faults = Vec::new();
     delivery::check(&lives, setting, &mut faults);

@@ -9,7 +9,7 @@ use troupemq_mqtt::{Packet, QoS};
 use super::life::{Connection, Life, Lives, Passed};
 use super::{Fault, Rule, Setting};
 
-pub fn check(lives: &Lives, setting: &Setting, faults: &mut Vec<Fault>) {
+pub(crate) fn check(lives: &Lives, setting: &Setting, faults: &mut Vec<Fault>) {
     let mut places: HashMap<&[u8], (&str, usize)> = HashMap::new();
     for (id, life) in &lives.clients {
         for (place, published) in life.published.iter().enumerate() {

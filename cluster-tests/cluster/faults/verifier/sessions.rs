@@ -21,7 +21,7 @@ enum Has {
     Perhaps,
 }
 
-pub fn check(lives: &Lives, setting: &Setting, faults: &mut Vec<Fault>) {
+pub(crate) fn check(lives: &Lives, setting: &Setting, faults: &mut Vec<Fault>) {
     for (id, life) in &lives.clients {
         check_present(id, life, faults);
         check_one_connection(id, life, setting, faults);

@@ -18,7 +18,7 @@ struct Arrivals<'a> {
     copies: BTreeSet<&'a str>,
 }
 
-pub fn check(lives: &Lives, setting: &Setting, faults: &mut Vec<Fault>) {
+pub(crate) fn check(lives: &Lives, setting: &Setting, faults: &mut Vec<Fault>) {
     for receiver in &setting.receivers {
         let Some(source) = receiver.source else {
             continue;

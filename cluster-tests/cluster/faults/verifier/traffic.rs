@@ -6,7 +6,7 @@ use std::collections::{HashMap, HashSet};
 use super::life::Lives;
 use super::{Fault, Rule, Setting};
 
-pub fn check(lives: &Lives, setting: &Setting, faults: &mut Vec<Fault>) {
+pub(crate) fn check(lives: &Lives, setting: &Setting, faults: &mut Vec<Fault>) {
     let acknowledged = lives
         .clients
         .values()

@@ -11,7 +11,7 @@ use super::{Fault, Rule};
 /// connection open for longer, and so has not read it.
 const NEAR_MS: u64 = 5_000;
 
-pub fn check(lives: &Lives, watcher: &str, faults: &mut Vec<Fault>) {
+pub(crate) fn check(lives: &Lives, watcher: &str, faults: &mut Vec<Fault>) {
     let Some(watching) = lives.clients.get(watcher) else {
         return;
     };

@@ -7,7 +7,7 @@ use crate::deploy::migration::site::{Daemon, Site};
 use crate::harness::ports::reserve;
 use crate::harness::{SOON, wait};
 
-pub const IMPORT: &str = "troupemq config import mosquitto.conf --force";
+pub(crate) const IMPORT: &str = "troupemq config import mosquitto.conf --force";
 
 const ACL: &str = "topic #\ntopic deny jobs/secret\nuser ann\ntopic #\n";
 /// Revokes `revoked.crt`, and puts the CA into the directory `cas`.
@@ -18,14 +18,14 @@ const REVOKE: &str = "printf '[ca]\\ndefault_ca=own\\n[own]\\ndatabase=index\\nc
     mkdir cas; cp ca.crt cas; openssl rehash cas";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
+pub(crate) enum Kind {
     Mosquitto,
     Node,
 }
 
 /// Writes `mosquitto.conf` and its files, and returns the listener's port. The rows of a table
 /// share `keys`.
-pub fn prepare(config: &str, keys: &OnceLock<Site>) -> (Site, u16) {
+pub(crate) fn prepare(config: &str, keys: &OnceLock<Site>) -> (Site, u16) {
     let site = Site::new();
     let port = reserve();
     let listener = if config.contains("PORT") {
@@ -71,7 +71,7 @@ fn make_keys() -> Site {
     site
 }
 
-pub struct Broker {
+pub(crate) struct Broker {
     daemon: Daemon,
     kind: Kind,
     pub site: Site,
@@ -79,7 +79,7 @@ pub struct Broker {
 }
 
 impl Broker {
-    pub fn start(kind: Kind, site: Site, port: u16) -> Self {
+    pub(crate) fn start(kind: Kind, site: Site, port: u16) -> Self {
         Self {
             daemon: spawn(kind, &site),
             kind,
@@ -89,7 +89,7 @@ impl Broker {
     }
 
     /// Stops the broker with SIGTERM, on which Mosquitto saves its state, and starts it again.
-    pub fn restart(&mut self) {
+    pub(crate) fn restart(&mut self) {
         let pid = self.daemon.pid();
         self.site.shell(&format!("kill {pid}"));
         wait::until("the broker has ended", SOON, || {

@@ -17,7 +17,7 @@ use crate::harness::{SOON, wait};
 const END: &str = "end";
 
 #[derive(Debug, Clone, Copy)]
-pub enum Script {
+pub(crate) enum Script {
     /// The limits in CONNACK, for a Keep Alive of 600 s and a session of a day.
     Connack,
     ReceiveMaximum,
@@ -71,7 +71,7 @@ pub enum Script {
 }
 
 impl Script {
-    pub async fn run(self, broker: &mut Broker) -> String {
+    pub(crate) async fn run(self, broker: &mut Broker) -> String {
         let address = local(broker.port);
         match self {
             Self::Connack => limits(

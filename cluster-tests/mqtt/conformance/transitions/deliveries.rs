@@ -12,7 +12,7 @@ use crate::harness::client::{Gone, Session, publish};
 
 /// [MQTT-4.5.0-1], [MQTT-4.6.0-6], and the properties of [MQTT-3.3.2-4] and [MQTT-3.3.2-15] to
 /// [MQTT-3.3.2-20]
-pub async fn messages_wait_for_an_absent_client_in_their_order(mut stage: Stage) {
+pub(crate) async fn messages_wait_for_an_absent_client_in_their_order(mut stage: Stage) {
     let options = stage.kept("subscriber");
     let mut client = stage.connect(&options, Session::default()).await;
     client.subscribe(&stage.topic("t"), QoS::ExactlyOnce).await;
@@ -75,7 +75,7 @@ pub async fn messages_wait_for_an_absent_client_in_their_order(mut stage: Stage)
 
 /// [MQTT-3.3.1-1], [MQTT-4.3.2-3], [MQTT-4.3.3-3], [MQTT-4.4.0-1]; in the order in which they were
 /// sent
-pub async fn unacknowledged_messages_are_resent(mut stage: Stage) {
+pub(crate) async fn unacknowledged_messages_are_resent(mut stage: Stage) {
     let options = stage.kept("subscriber").manual_ack();
     let mut client = stage.connect(&options, Session::default()).await;
     client.subscribe(&stage.topic("t"), QoS::ExactlyOnce).await;
@@ -135,7 +135,7 @@ fn without_expiry(mut message: Publish) -> Publish {
 }
 
 /// [MQTT-4.3.3-5], [MQTT-4.3.3-6], [MQTT-4.4.0-1]
-pub async fn a_release_comes_again_and_its_message_does_not(mut stage: Stage) {
+pub(crate) async fn a_release_comes_again_and_its_message_does_not(mut stage: Stage) {
     let options = stage.kept("subscriber").manual_ack();
     let mut client = stage.connect(&options, Session::default()).await;
     client.subscribe(&stage.topic("t"), QoS::ExactlyOnce).await;
@@ -175,7 +175,7 @@ pub async fn a_release_comes_again_and_its_message_does_not(mut stage: Stage) {
 }
 
 /// [MQTT-4.3.3-10], [MQTT-4.3.3-11], [MQTT-4.3.3-12]
-pub async fn a_message_published_again_is_delivered_once(mut stage: Stage) {
+pub(crate) async fn a_message_published_again_is_delivered_once(mut stage: Stage) {
     let watching = stage.kept("subscriber");
     let mut subscriber = stage.connect(&watching, Session::default()).await;
     subscriber
@@ -219,7 +219,7 @@ pub async fn a_message_published_again_is_delivered_once(mut stage: Stage) {
 }
 
 /// [MQTT-4.4.0-2]
-pub async fn a_refused_message_does_not_come_again(mut stage: Stage) {
+pub(crate) async fn a_refused_message_does_not_come_again(mut stage: Stage) {
     let options = stage.kept("subscriber").manual_ack();
     let mut client = stage.connect(&options, Session::default()).await;
     client.subscribe(&stage.topic("t"), QoS::ExactlyOnce).await;

@@ -12,7 +12,7 @@ use crate::harness::QUIET;
 use crate::harness::client::{Gone, Session, publish};
 
 /// [MQTT-3.3.4-9], [MQTT-4.9.0-2]
-pub async fn a_receive_maximum_holds_on_the_next_connection(mut stage: Stage) {
+pub(crate) async fn a_receive_maximum_holds_on_the_next_connection(mut stage: Stage) {
     let options = stage.kept("subscriber").manual_ack();
     let mut client = stage.connect(&options, Session::default()).await;
     client.subscribe(&stage.topic("t"), QoS::ExactlyOnce).await;
@@ -50,7 +50,7 @@ pub async fn a_receive_maximum_holds_on_the_next_connection(mut stage: Stage) {
 }
 
 /// [MQTT-3.1.2-24], [MQTT-3.1.2-25]
-pub async fn a_maximum_packet_size_holds_on_the_next_connection(mut stage: Stage) {
+pub(crate) async fn a_maximum_packet_size_holds_on_the_next_connection(mut stage: Stage) {
     const LIMIT: usize = 300;
     let options = stage.kept("subscriber");
     let mut client = stage.connect(&options, Session::default()).await;
@@ -90,7 +90,7 @@ pub async fn a_maximum_packet_size_holds_on_the_next_connection(mut stage: Stage
 }
 
 /// [MQTT-3.3.2-7]
-pub async fn aliases_do_not_last(mut stage: Stage) {
+pub(crate) async fn aliases_do_not_last(mut stage: Stage) {
     let watching = stage.kept("subscriber");
     let mut subscriber = stage.connect(&watching, Session::default()).await;
     subscriber
@@ -131,7 +131,7 @@ pub async fn aliases_do_not_last(mut stage: Stage) {
 }
 
 /// [MQTT-2.2.1-4], [MQTT-4.3.2-1], [MQTT-4.3.3-1]
-pub async fn identifiers_in_flight_are_not_given_again(mut stage: Stage) {
+pub(crate) async fn identifiers_in_flight_are_not_given_again(mut stage: Stage) {
     let options = stage.kept("subscriber").manual_ack();
     let mut client = stage.connect(&options, Session::default()).await;
     client.subscribe(&stage.topic("t"), QoS::ExactlyOnce).await;

@@ -8,7 +8,7 @@
 mod deliveries;
 mod limits;
 mod scenario;
-pub mod scenarios;
+pub(crate) mod scenarios;
 mod shared;
 mod subscriptions;
 mod time;
@@ -24,7 +24,7 @@ use scenario::{After, Stage};
 
 /// The event between the two halves of a scenario.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Transition {
+pub(crate) enum Transition {
     /// The connection stays open.
     SameConnection,
     /// The connection is cut, and the client reconnects to the same node.

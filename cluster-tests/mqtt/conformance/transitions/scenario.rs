@@ -20,10 +20,10 @@ use crate::harness::client::{Client, Options, Session};
 const TRANSITION_WITHIN: Duration = Duration::from_secs(90);
 const RETRY: Duration = Duration::from_millis(50);
 
-pub type Run = fn(Stage) -> Pin<Box<dyn Future<Output = ()> + Send>>;
+pub(crate) type Run = fn(Stage) -> Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// A scenario and the conditions under which it runs.
-pub struct Scenario {
+pub(crate) struct Scenario {
     pub name: &'static str,
     /// The scenario uses features that MQTT 3.1.1 lacks.
     pub only_v5: bool,
@@ -33,18 +33,18 @@ pub struct Scenario {
 }
 
 impl Scenario {
-    pub fn runs_over(&self, transition: Transition) -> bool {
+    pub(crate) fn runs_over(&self, transition: Transition) -> bool {
         !self.absent || transition != Transition::SameConnection
     }
 }
 
 /// Where the second half takes place.
 #[derive(Debug, Clone, Copy)]
-pub struct After {
+pub(crate) struct After {
     pub address: SocketAddr,
 }
 
-pub struct Stage {
+pub(crate) struct Stage {
     pub transition: Transition,
     pub version: ProtocolVersion,
     /// Prefix for topics and client ids, which isolates the scenarios from each other.
@@ -56,7 +56,7 @@ pub struct Stage {
 }
 
 impl Stage {
-    pub fn new(
+    pub(crate) fn new(
         scenario: &str,
         transition: Transition,
         version: ProtocolVersion,
@@ -75,17 +75,17 @@ impl Stage {
         }
     }
 
-    pub fn topic(&self, name: &str) -> String {
+    pub(crate) fn topic(&self, name: &str) -> String {
         format!("{}/{name}", self.prefix)
     }
 
     /// A session that outlives its connection.
-    pub fn kept(&self, role: &str) -> Options {
+    pub(crate) fn kept(&self, role: &str) -> Options {
         Options::of(self.version, &self.topic(role)).persistent()
     }
 
     /// A helper client whose own connection is not under test.
-    pub async fn helper(&self, role: &str) -> Client {
+    pub(crate) async fn helper(&self, role: &str) -> Client {
         self.connect(
             &Options::of(self.version, &self.topic(role)),
             Session::default(),
@@ -95,7 +95,7 @@ impl Stage {
 
     /// Connects to the current node. Retries, because a cluster refuses clients briefly after
     /// losing a node.
-    pub async fn connect(&self, options: &Options, mut session: Session) -> Client {
+    pub(crate) async fn connect(&self, options: &Options, mut session: Session) -> Client {
         let deadline = Instant::now() + SOON;
         loop {
             match Client::try_resume(self.address, options, session).await {
@@ -115,7 +115,7 @@ impl Stage {
 
     /// Takes a connected client through the transition. Returns the same client, or the next
     /// connection of its session.
-    pub async fn pass(&mut self, client: Client, options: &Options) -> Client {
+    pub(crate) async fn pass(&mut self, client: Client, options: &Options) -> Client {
         if self.transition == Transition::SameConnection {
             self.turn().await;
             return client;
@@ -138,7 +138,7 @@ impl Stage {
     }
 
     /// Ends the first half, and returns when the second half may begin.
-    pub async fn turn(&mut self) {
+    pub(crate) async fn turn(&mut self) {
         if let Some(arrived) = self.arrived.take() {
             _ = arrived.send(());
         }
@@ -151,7 +151,7 @@ impl Stage {
     }
 
     /// Whether the client's node was killed, losing any data that was not stored yet.
-    pub fn is_killed(&self) -> bool {
+    pub(crate) fn is_killed(&self) -> bool {
         matches!(
             self.transition,
             Transition::NodeKilled | Transition::AllKilled
@@ -160,7 +160,7 @@ impl Stage {
 }
 
 /// The next packet, whatever it is.
-pub async fn packet(client: &mut Client) -> Packet {
+pub(crate) async fn packet(client: &mut Client) -> Packet {
     client
         .next_packet(SOON)
         .await
@@ -168,7 +168,7 @@ pub async fn packet(client: &mut Client) -> Packet {
 }
 
 /// Sends PUBACK, PUBREC, PUBREL or PUBCOMP.
-pub async fn send_ack(
+pub(crate) async fn send_ack(
     client: &mut Client,
     kind: fn(PublishAck) -> Packet,
     id: u16,
@@ -182,7 +182,7 @@ pub async fn send_ack(
 }
 
 /// Default subscription options.
-pub fn subscription(qos: QoS) -> SubscriptionOptions {
+pub(crate) fn subscription(qos: QoS) -> SubscriptionOptions {
     SubscriptionOptions {
         qos,
         no_local: false,
@@ -192,12 +192,12 @@ pub fn subscription(qos: QoS) -> SubscriptionOptions {
 }
 
 /// Seconds elapsed since `then`, as counted by a Message Expiry Interval.
-pub fn seconds_since(then: Instant) -> u32 {
+pub(crate) fn seconds_since(then: Instant) -> u32 {
     u32::try_from(then.elapsed().as_secs()).expect("not that long")
 }
 
 /// All PUBLISH properties that the broker forwards unchanged.
-pub fn full_properties() -> PublishProperties {
+pub(crate) fn full_properties() -> PublishProperties {
     PublishProperties {
         payload_format_indicator: Some(true),
         response_topic: Some("answers/here".into()),
@@ -214,7 +214,7 @@ pub fn full_properties() -> PublishProperties {
 }
 
 /// Completes the acknowledgement of a message.
-pub async fn finish(client: &mut Client, message: &Publish) {
+pub(crate) async fn finish(client: &mut Client, message: &Publish) {
     let id = message.packet_id.expect("above QoS 0").get();
     if message.qos == QoS::AtLeastOnce {
         send_ack(client, Packet::Puback, id, ReasonCode::Success).await;
@@ -230,6 +230,6 @@ pub async fn finish(client: &mut Client, message: &Publish) {
 
 /// Gives the broker time to store the client's last acknowledgements and QoS 0 messages, for which
 /// it sends no confirmation.
-pub async fn settle() {
+pub(crate) async fn settle() {
     sleep(Duration::from_millis(300)).await;
 }

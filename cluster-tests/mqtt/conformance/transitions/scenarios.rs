@@ -16,7 +16,7 @@ macro_rules! scenario {
 }
 
 /// Columns: name, MQTT 5 only, client offline during the transition.
-pub const ALL: &[Scenario] = &[
+pub(crate) const ALL: &[Scenario] = &[
     scenario!(subscriptions::a_subscription_lasts, false, false),
     scenario!(
         subscriptions::an_unsubscribed_filter_stays_unsubscribed,

@@ -12,7 +12,7 @@ use crate::harness::client::{Client, Gone, Options, Session};
 use crate::harness::{QUIET, SOON};
 
 /// [MQTT-4.8.2-4]
-pub async fn a_shared_message_is_completed_with_its_member(mut stage: Stage) {
+pub(crate) async fn a_shared_message_is_completed_with_its_member(mut stage: Stage) {
     let (options, mut members, holder, begun) = begun_with_a_member(&stage).await;
     let member = members.swap_remove(holder);
     let mut holding = stage.pass(member, &options[holder]).await;
@@ -42,7 +42,7 @@ pub async fn a_shared_message_is_completed_with_its_member(mut stage: Stage) {
 }
 
 /// [MQTT-4.8.2-5]
-pub async fn a_shared_message_ends_with_its_members_session(mut stage: Stage) {
+pub(crate) async fn a_shared_message_ends_with_its_members_session(mut stage: Stage) {
     let (options, mut members, holder, _) = begun_with_a_member(&stage).await;
     drop(members.swap_remove(holder));
     let other = members.remove(0);

@@ -7,7 +7,7 @@ use super::scenario::{Stage, full_properties, settle, subscription};
 use crate::harness::client::{Session, publish};
 
 /// [MQTT-3.1.2-5], [MQTT-3.1.2-23], [MQTT-3.2.2-3], [MQTT-4.1.0-1]
-pub async fn a_subscription_lasts(mut stage: Stage) {
+pub(crate) async fn a_subscription_lasts(mut stage: Stage) {
     let options = stage.kept("subscriber");
     let mut client = stage.connect(&options, Session::default()).await;
     assert!(!client.session_present());
@@ -33,7 +33,7 @@ pub async fn a_subscription_lasts(mut stage: Stage) {
 }
 
 /// [MQTT-3.10.4-1]
-pub async fn an_unsubscribed_filter_stays_unsubscribed(mut stage: Stage) {
+pub(crate) async fn an_unsubscribed_filter_stays_unsubscribed(mut stage: Stage) {
     let options = stage.kept("subscriber");
     let mut client = stage.connect(&options, Session::default()).await;
     client.subscribe(&stage.topic("a"), QoS::AtLeastOnce).await;
@@ -52,7 +52,7 @@ pub async fn an_unsubscribed_filter_stays_unsubscribed(mut stage: Stage) {
 }
 
 /// [MQTT-3.3.1-12], [MQTT-3.3.1-13], [MQTT-3.3.4-3], [MQTT-3.8.3-3]
-pub async fn subscription_options_last(mut stage: Stage) {
+pub(crate) async fn subscription_options_last(mut stage: Stage) {
     let options = stage.kept("subscriber");
     let mut client = stage.connect(&options, Session::default()).await;
     let published = SubscriptionOptions {
@@ -103,7 +103,7 @@ pub async fn subscription_options_last(mut stage: Stage) {
 }
 
 /// [MQTT-3.3.1-10]
-pub async fn retain_handling_knows_an_existing_subscription(mut stage: Stage) {
+pub(crate) async fn retain_handling_knows_an_existing_subscription(mut stage: Stage) {
     let mut publisher = stage.helper("publisher").await;
     publisher
         .publish_retained(&stage.topic("t"), b"kept", QoS::AtLeastOnce)
@@ -128,7 +128,7 @@ pub async fn retain_handling_knows_an_existing_subscription(mut stage: Stage) {
 }
 
 /// [MQTT-3.3.1-5]
-pub async fn a_retained_message_lasts(mut stage: Stage) {
+pub(crate) async fn a_retained_message_lasts(mut stage: Stage) {
     // The publisher's session has ended by the second half (3.1.1: [MQTT-3.1.2-7]).
     let mut publisher = stage.helper("publisher").await;
     let properties = full_properties();
@@ -179,7 +179,7 @@ pub async fn a_retained_message_lasts(mut stage: Stage) {
 }
 
 /// [MQTT-3.3.1-6]
-pub async fn a_removed_retained_message_stays_removed(mut stage: Stage) {
+pub(crate) async fn a_removed_retained_message_stays_removed(mut stage: Stage) {
     let mut publisher = stage.helper("publisher").await;
     for text in ["there", ""] {
         publisher
@@ -193,7 +193,7 @@ pub async fn a_removed_retained_message_stays_removed(mut stage: Stage) {
 }
 
 /// [MQTT-3.1.2-4]
-pub async fn clean_start_leaves_nothing(mut stage: Stage) {
+pub(crate) async fn clean_start_leaves_nothing(mut stage: Stage) {
     let options = stage.kept("subscriber");
     let mut client = stage.connect(&options, Session::default()).await;
     client.subscribe(&stage.topic("t"), QoS::AtLeastOnce).await;

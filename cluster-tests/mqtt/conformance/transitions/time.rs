@@ -10,7 +10,7 @@ use super::scenario::{Stage, seconds_since};
 use crate::harness::client::{Session, publish};
 
 /// [MQTT-3.3.2-5]
-pub async fn an_expired_message_does_not_come(mut stage: Stage) {
+pub(crate) async fn an_expired_message_does_not_come(mut stage: Stage) {
     let options = stage.kept("subscriber");
     let mut client = stage.connect(&options, Session::default()).await;
     client.subscribe(&stage.topic("t"), QoS::ExactlyOnce).await;
@@ -43,7 +43,7 @@ pub async fn an_expired_message_does_not_come(mut stage: Stage) {
 }
 
 /// [MQTT-3.3.2-6], for a queued and for a retained message
-pub async fn an_expiry_counts_on(mut stage: Stage) {
+pub(crate) async fn an_expiry_counts_on(mut stage: Stage) {
     const INTERVAL: u32 = 1000;
     let options = stage.kept("subscriber");
     let mut client = stage.connect(&options, Session::default()).await;
@@ -92,7 +92,7 @@ pub async fn an_expiry_counts_on(mut stage: Stage) {
 }
 
 /// [MQTT-4.1.0-2]
-pub async fn a_session_ends_with_its_expiry(mut stage: Stage) {
+pub(crate) async fn a_session_ends_with_its_expiry(mut stage: Stage) {
     let options = stage.kept("subscriber").expiry(2);
     let mut client = stage.connect(&options, Session::default()).await;
     client.subscribe(&stage.topic("t"), QoS::AtLeastOnce).await;
@@ -110,7 +110,7 @@ pub async fn a_session_ends_with_its_expiry(mut stage: Stage) {
 }
 
 /// [MQTT-3.1.2-7], [MQTT-3.1.2-8]
-pub async fn a_delayed_will_is_published(mut stage: Stage) {
+pub(crate) async fn a_delayed_will_is_published(mut stage: Stage) {
     let watching = stage.kept("watcher");
     let mut watcher = stage.connect(&watching, Session::default()).await;
     watcher
@@ -140,7 +140,7 @@ pub async fn a_delayed_will_is_published(mut stage: Stage) {
 }
 
 /// [MQTT-3.1.3-9]
-pub async fn a_delayed_will_is_cancelled_by_resuming(mut stage: Stage) {
+pub(crate) async fn a_delayed_will_is_cancelled_by_resuming(mut stage: Stage) {
     let delay_s = if stage.is_killed() { 12 } else { 6 };
     let watching = stage.kept("watcher");
     let mut watcher = stage.connect(&watching, Session::default()).await;

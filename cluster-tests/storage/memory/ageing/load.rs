@@ -16,26 +16,26 @@ use crate::harness::trio::Trio;
 
 const BUSY: [ReasonCode; 2] = [ReasonCode::ServerUnavailable, ReasonCode::ServerBusy];
 const RECONNECT_PAUSE: Duration = Duration::from_millis(500);
-pub const BROADCASTS: &str = "news";
-pub const BROADCAST_SESSIONS_MAX: usize = 10_000;
+pub(crate) const BROADCASTS: &str = "news";
+pub(crate) const BROADCAST_SESSIONS_MAX: usize = 10_000;
 const IN_FLIGHT: usize = 16;
 const DOCUMENT_BYTES: usize = 60_000;
 /// The large retained messages of one round. Four rounds fill a journal of the storage engine.
-pub const DOCUMENTS: usize = 300;
+pub(crate) const DOCUMENTS: usize = 300;
 
 /// A payload that compression does not shrink.
-pub fn document() -> Vec<u8> {
+pub(crate) fn document() -> Vec<u8> {
     let mut bytes = vec![0; DOCUMENT_BYTES];
     aws_lc_rs::rand::fill(&mut bytes).expect("random bytes");
     bytes
 }
 
-pub fn topics(prefix: &str, numbers: Range<usize>) -> Vec<String> {
+pub(crate) fn topics(prefix: &str, numbers: Range<usize>) -> Vec<String> {
     numbers.map(|number| format!("{prefix}/{number}")).collect()
 }
 
 /// Waits, as a device does, while the node is too short of CPU to serve. Any other refusal fails.
-pub async fn subscribed(address: SocketAddr, options: &Options, filters: &[&str]) -> Client {
+pub(crate) async fn subscribed(address: SocketAddr, options: &Options, filters: &[&str]) -> Client {
     let id = options.client_id();
     let deadline = Instant::now() + 3 * SOON;
     let mut client = loop {
@@ -57,7 +57,7 @@ pub async fn subscribed(address: SocketAddr, options: &Options, filters: &[&str]
 }
 
 /// Runs `count` clients at once, on the addresses in turn. Returns their results in any order.
-pub async fn each<F>(
+pub(crate) async fn each<F>(
     addresses: &[SocketAddr],
     count: usize,
     client: impl Fn(SocketAddr, usize) -> F,
@@ -73,7 +73,7 @@ where
 }
 
 /// Retains the payload on each topic. Returns the topics that were not refused.
-pub async fn try_retain(
+pub(crate) async fn try_retain(
     trio: &Trio,
     node: usize,
     topics: &[String],
@@ -109,7 +109,7 @@ pub async fn try_retain(
     accepted
 }
 
-pub async fn retain(trio: &Trio, topics: &[String], payload: &[u8]) {
+pub(crate) async fn retain(trio: &Trio, topics: &[String], payload: &[u8]) {
     let accepted = try_retain(trio, 0, topics, payload).await;
     assert_eq!(
         accepted.len(),
@@ -120,7 +120,12 @@ pub async fn retain(trio: &Trio, topics: &[String], payload: &[u8]) {
 }
 
 /// Leaves offline sessions with one subscription each. The first also get the broadcasts.
-pub async fn leave_sessions(trio: &Trio, prefix: &'static str, count: usize, at_once: usize) {
+pub(crate) async fn leave_sessions(
+    trio: &Trio,
+    prefix: &'static str,
+    count: usize,
+    at_once: usize,
+) {
     each(&trio.all_mqtt(), at_once, |address, first| async move {
         for number in (first..count).step_by(at_once) {
             let id = format!("{prefix}-{number:07}");
@@ -136,7 +141,7 @@ pub async fn leave_sessions(trio: &Trio, prefix: &'static str, count: usize, at_
 
 /// One generation of clients, whose names no other generation has.
 #[derive(Clone, Copy)]
-pub struct Round {
+pub(crate) struct Round {
     pub number: usize,
     pub devices: usize,
 }
@@ -148,7 +153,7 @@ impl Round {
 
     /// Leaves the sessions, groups and retained messages of the devices, and a backend's session
     /// with their readings.
-    pub async fn play(self, trio: &Trio) {
+    pub(crate) async fn play(self, trio: &Trio) {
         let name = self.name();
         let backend = lasting(&format!("{name}-backend"));
         let backend = subscribed(trio.mqtt(0), &backend, &[&format!("{name}/readings")]).await;
@@ -180,7 +185,7 @@ impl Round {
     }
 
     /// Deletes all that `play` has left.
-    pub async fn delete(self, trio: &Trio) {
+    pub(crate) async fn delete(self, trio: &Trio) {
         let name = self.name();
         let deleted = nodes::abandoned(&trio.nodes[0], &format!("--client-id {name}-* --delete"));
         assert_eq!(deleted, self.devices + 1);
@@ -190,7 +195,7 @@ impl Round {
     }
 
     /// Restarts the last node, after a kill in every second round.
-    pub fn restart(self, trio: &mut Trio) {
+    pub(crate) fn restart(self, trio: &mut Trio) {
         let node = &mut trio.nodes[2];
         if self.number.is_multiple_of(2) {
             node.kill();

@@ -14,7 +14,7 @@ use crate::harness::trio::{Trio, alive};
 use crate::harness::{http, program, script, wait};
 use crate::tools::load::fleet_failover::shipped_cluster;
 
-pub const WITHIN: Duration = Duration::from_secs(300);
+pub(crate) const WITHIN: Duration = Duration::from_secs(300);
 
 /// `mqtt` has further elements for `<mqtt>`. `None` if the test is skipped.
 pub(super) fn start(scale: Scale, mqtt: &str) -> Option<Trio> {
@@ -32,7 +32,7 @@ pub(super) fn start(scale: Scale, mqtt: &str) -> Option<Trio> {
 }
 
 /// Waits until the first `count` nodes serve, and see no others.
-pub fn wait_serving(trio: &Trio, count: usize) {
+pub(crate) fn wait_serving(trio: &Trio, count: usize) {
     wait::until(&format!("{count} nodes serve"), WITHIN, || {
         trio.assert_no_oom_kills();
         let serves = |node: &Node| node.is_up() && alive(node) == count as u64;
@@ -40,7 +40,7 @@ pub fn wait_serving(trio: &Trio, count: usize) {
     });
 }
 
-pub fn metrics(node: &Node) -> HashMap<String, f64> {
+pub(crate) fn metrics(node: &Node) -> HashMap<String, f64> {
     wait::until("the node serves metrics", WITHIN, || {
         assert_eq!(node.memory_limit().oom_kills(), 0);
         let (status, page) = http::get(node.http(), "/metrics")?;
@@ -49,7 +49,7 @@ pub fn metrics(node: &Node) -> HashMap<String, f64> {
 }
 
 /// What the node counts against its mark.
-pub fn counted_bytes(node: &Node) -> u64 {
+pub(crate) fn counted_bytes(node: &Node) -> u64 {
     metrics(node)
         .iter()
         .filter(|(name, _)| name.starts_with("troupemq_memory_counted_bytes{"))
@@ -58,7 +58,7 @@ pub fn counted_bytes(node: &Node) -> u64 {
 }
 
 /// Runs a command against the node's REST API, and returns its output.
-pub fn command(node: &Node, arguments: &str) -> String {
+pub(crate) fn command(node: &Node, arguments: &str) -> String {
     let mut command = Command::new(program());
     command
         .args(arguments.split_whitespace())
@@ -69,12 +69,12 @@ pub fn command(node: &Node, arguments: &str) -> String {
 }
 
 /// The number of offline sessions that `client abandoned` finds with these options.
-pub fn abandoned(node: &Node, options: &str) -> usize {
+pub(crate) fn abandoned(node: &Node, options: &str) -> usize {
     offline_for(node, 0, options)
 }
 
 /// Like `abandoned`, for the sessions that have been offline for this long.
-pub fn offline_for(node: &Node, seconds: u32, options: &str) -> usize {
+pub(crate) fn offline_for(node: &Node, seconds: u32, options: &str) -> usize {
     let output = command(
         node,
         &format!("client abandoned --offline-for {seconds}s --json {options}"),

@@ -44,7 +44,7 @@ const EXPECTED: &str = r#"[
     [null, null, null, "unknown", null, "unknown"]
 ]"#;
 
-pub fn files() -> PathBuf {
+pub(crate) fn files() -> PathBuf {
     repository().join("cluster-tests/tools/lab/captures/files")
 }
 

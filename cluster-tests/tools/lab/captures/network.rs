@@ -7,13 +7,13 @@ use std::process::{Child, Command, Stdio};
 
 use crate::harness::{SOON, script, wait};
 
-pub const CLIENT: usize = 0;
-pub const ROUTER: usize = 1;
-pub const BROKER: usize = 2;
-pub const BROKER_ADDRESS: &str = "10.0.2.2";
+pub(crate) const CLIENT: usize = 0;
+pub(crate) const ROUTER: usize = 1;
+pub(crate) const BROKER: usize = 2;
+pub(crate) const BROKER_ADDRESS: &str = "10.0.2.2";
 
 /// Its processes are killed when it is dropped, which removes the namespaces.
-pub struct Network {
+pub(crate) struct Network {
     folder: PathBuf,
     /// The first three keep the namespaces alive.
     processes: Vec<Child>,
@@ -21,7 +21,7 @@ pub struct Network {
 
 impl Network {
     /// The interface of the client and of the broker is `eth0`. Programs run in `folder`.
-    pub fn new(folder: &Path) -> Self {
+    pub(crate) fn new(folder: &Path) -> Self {
         let mut network = Self {
             folder: folder.to_owned(),
             processes: Vec::new(),
@@ -53,7 +53,7 @@ impl Network {
         network
     }
 
-    pub fn command(&self, host: usize, program: impl AsRef<OsStr>) -> Command {
+    pub(crate) fn command(&self, host: usize, program: impl AsRef<OsStr>) -> Command {
         let mut command = Command::new("nsenter");
         command
             .current_dir(&self.folder)
@@ -62,13 +62,13 @@ impl Network {
         command
     }
 
-    pub fn shell(&self, host: usize, line: &str) {
+    pub(crate) fn shell(&self, host: usize, line: &str) {
         let run = script::run(self.command(host, "sh").args(["-ec", line]), SOON);
         assert_eq!(run.code, Some(0), "{line}: {run:?}");
     }
 
     /// Starts a program that writes its output to the file `log`.
-    pub fn start(&mut self, log: &str, command: &mut Command) {
+    pub(crate) fn start(&mut self, log: &str, command: &mut Command) {
         let log = File::create(self.folder.join(log)).unwrap();
         self.processes.push(
             command
@@ -80,7 +80,7 @@ impl Network {
         );
     }
 
-    pub fn wait_for(&self, log: &str, text: &str) {
+    pub(crate) fn wait_for(&self, log: &str, text: &str) {
         let has_text = || {
             fs::read_to_string(self.folder.join(log))
                 .unwrap()

@@ -1,6 +1,6 @@
 //! Rewrites a capture into the forms that other systems write.
 
-pub struct Frame<'a> {
+pub(crate) struct Frame<'a> {
     seconds: u32,
     micros: u32,
     pub data: &'a [u8],
@@ -12,7 +12,7 @@ const LINK_TYPES: [u16; 5] = [1, 1, 0, 108, 101];
 const OFFSET_S: u64 = 1_000_000_000;
 
 /// Reads a little-endian pcap file with microsecond times.
-pub fn frames(file: &[u8]) -> Vec<Frame<'_>> {
+pub(crate) fn frames(file: &[u8]) -> Vec<Frame<'_>> {
     let mut frames = Vec::new();
     let mut rest = &file[24..];
     while !rest.is_empty() {
@@ -30,7 +30,7 @@ pub fn frames(file: &[u8]) -> Vec<Frame<'_>> {
 }
 
 /// The same Ethernet frames in big-endian files with nanosecond times.
-pub fn variants(file: &[u8]) -> [(&'static str, Vec<u8>); 2] {
+pub(crate) fn variants(file: &[u8]) -> [(&'static str, Vec<u8>); 2] {
     let frames = frames(file);
     [
         (
@@ -60,7 +60,7 @@ fn relinked(interface: usize, ethernet: &[u8]) -> Vec<u8> {
 }
 
 /// `rewrite` gets the index and the data of each frame.
-pub fn pcap(
+pub(crate) fn pcap(
     frames: &[Frame<'_>],
     link_type: u16,
     rewrite: impl Fn(usize, &[u8]) -> Vec<u8>,

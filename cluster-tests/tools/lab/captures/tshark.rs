@@ -74,7 +74,7 @@ fn ours(folder: &Path, file: &str, ports: &str, names: &[&str]) -> Vec<String> {
     frames.into_iter().map(line).collect()
 }
 
-pub fn compare(folder: &Path, file: &str) {
+pub(crate) fn compare(folder: &Path, file: &str) {
     // tshark needs this option for reordered segments, but with it stops at a gap.
     let reorder = format!(
         "-o tcp.reassemble_out_of_order:{}",

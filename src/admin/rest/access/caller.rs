@@ -65,7 +65,7 @@ impl Caller {
     }
 
     /// Adds a detail to the request's audit entry. It must not contain secrets or payloads.
-    pub fn note(&self, detail: impl Into<String>) {
+    pub(crate) fn note(&self, detail: impl Into<String>) {
         *self.note.lock() = Some(detail.into());
     }
 

@@ -14,14 +14,14 @@ pub enum Role {
 }
 
 #[derive(Clone, Serialize, Deserialize, ToSchema)]
-pub struct LoginRequest {
+pub(crate) struct LoginRequest {
     pub username: String,
     pub password: String,
 }
 
 #[derive(Clone, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct LoginResponse {
+pub(crate) struct LoginResponse {
     /// A bearer token for all nodes. Browsers get it as a cookie too.
     pub token: String,
     pub expires_at: Timestamp,
@@ -30,7 +30,7 @@ pub struct LoginResponse {
 
 /// The caller's identity.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
-pub struct LoginSession {
+pub(crate) struct LoginSession {
     /// The name of the user or API token.
     pub name: String,
     pub role: Role,

@@ -18,7 +18,7 @@ pub enum ChannelType {
 
 impl ChannelType {
     /// In the order of lists.
-    pub const ALL: [Self; 5] = [
+    pub(crate) const ALL: [Self; 5] = [
         Self::Events,
         Self::EventsStore,
         Self::Queues,
@@ -56,13 +56,13 @@ pub struct Channel {
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
-pub struct ChannelResponse {
+pub(crate) struct ChannelResponse {
     pub channel: Channel,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-pub struct NewChannel {
+pub(crate) struct NewChannel {
     #[serde(rename = "type")]
     pub kind: ChannelType,
     #[schema(min_length = 1)]

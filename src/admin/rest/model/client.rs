@@ -88,7 +88,7 @@ pub struct AbandonedSession {
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
-pub struct ClientResponse {
+pub(crate) struct ClientResponse {
     pub client: ClientDetails,
 }
 
@@ -227,12 +227,12 @@ pub struct CertificateInformation {
 }
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize, ToSchema)]
-pub struct ConnectionResponse {
+pub(crate) struct ConnectionResponse {
     pub connection: ConnectionState,
 }
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize, ToSchema)]
-pub struct ConnectionState {
+pub(crate) struct ConnectionState {
     pub connected: bool,
 }
 
@@ -285,7 +285,7 @@ pub struct ClientSubscription {
 }
 
 impl Subscription {
-    pub fn of(
+    pub(crate) fn of(
         filter: &SubscriptionFilter,
         options: SubscriptionOptions,
         identifier: Option<u32>,
@@ -339,7 +339,7 @@ pub struct SharedMember {
 
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct SharedSubscriptionResponse {
+pub(crate) struct SharedSubscriptionResponse {
     pub shared_subscription: SharedSubscription,
 }
 

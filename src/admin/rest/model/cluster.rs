@@ -157,7 +157,7 @@ pub struct QuorumReport {
 
 /// A member with its load.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
-pub struct NodeItem {
+pub(crate) struct NodeItem {
     #[serde(flatten)]
     pub member: MemberReport,
     /// The clients that are connected to the node.

@@ -19,13 +19,13 @@ pub struct DiagnosticArchive {
 
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct DiagnosticArchiveResponse {
+pub(crate) struct DiagnosticArchiveResponse {
     pub diagnostic_archive: DiagnosticArchive,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-pub struct LogLevelRequest {
+pub(crate) struct LogLevelRequest {
     /// A level such as `debug`, or directives such as `info,troupemq::cluster=debug`, as for `--log`.
     #[schema(min_length = 1, max_length = 1024, example = "info")]
     pub level: String,

@@ -115,7 +115,7 @@ impl MessageView {
     }
 
     /// The approximate size as JSON, for bounding a page.
-    pub fn size_bytes(&self) -> usize {
+    pub(crate) fn size_bytes(&self) -> usize {
         let optional = [
             &self.content_type,
             &self.response_topic,
@@ -136,14 +136,14 @@ impl MessageView {
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
-pub struct MessageResponse {
+pub(crate) struct MessageResponse {
     pub message: MessageView,
 }
 
 /// One level of the topics that have retained messages.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct TopicLevel {
+pub(crate) struct TopicLevel {
     pub name: String,
     /// The topic up to and including this level.
     pub topic: String,
@@ -185,7 +185,7 @@ pub enum QueueKind {
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct PublishRequest {
+pub(crate) struct PublishRequest {
     #[schema(min_length = 1, example = "sensors/1/temperature")]
     pub topic: String,
     #[serde(default)]
@@ -209,7 +209,7 @@ pub struct PublishRequest {
 }
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize, ToSchema)]
-pub struct PublishResponse {
+pub(crate) struct PublishResponse {
     /// Whether any subscription matched the topic.
     pub matched: bool,
 }

@@ -64,12 +64,12 @@ pub struct Links {
 
 /// The body of every error response.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
-pub struct Errors {
+pub(crate) struct Errors {
     pub errors: Vec<Problem>,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
-pub struct Problem {
+pub(crate) struct Problem {
     /// The kind of error.
     pub title: String,
     /// The cause, and what to do.

@@ -70,7 +70,7 @@ pub struct TraceRecording {
 
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct TraceResponse {
+pub(crate) struct TraceResponse {
     pub trace_recording: TraceRecording,
 }
 
@@ -95,19 +95,19 @@ pub struct NewTrace {
 
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct NewTraceRequest {
+pub(crate) struct NewTraceRequest {
     pub trace_recording: NewTrace,
 }
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize, ToSchema)]
-pub struct TraceChange {
+pub(crate) struct TraceChange {
     /// Only `STOPPED` is allowed.
     pub state: TraceState,
 }
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct TraceChangeRequest {
+pub(crate) struct TraceChangeRequest {
     pub trace_recording: TraceChange,
 }
 

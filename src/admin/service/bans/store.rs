@@ -29,7 +29,7 @@ fn is_active(text: &str, now: Timestamp) -> bool {
 
 impl Admin {
     /// The active bans of operators.
-    pub fn operator_bans(&self) -> Vec<Ban> {
+    pub(crate) fn operator_bans(&self) -> Vec<Ban> {
         let unmigrated = self.unmigrated_bans();
         if !self.has_migrated_bans() {
             return unmigrated;

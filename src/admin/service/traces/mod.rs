@@ -107,16 +107,16 @@ impl Admin {
         view
     }
 
-    pub fn traces(&self) -> Vec<TraceRecording> {
+    pub(crate) fn traces(&self) -> Vec<TraceRecording> {
         self.trace_records().iter().map(TraceRecord::view).collect()
     }
 
-    pub fn trace(&self, name: &str) -> Result<TraceRecording, ApiError> {
+    pub(crate) fn trace(&self, name: &str) -> Result<TraceRecording, ApiError> {
         self.trace_record(name).map(|trace| trace.view())
     }
 
     /// When it returns, all reachable nodes know the recording.
-    pub async fn create_trace(&self, new: NewTrace) -> Result<TraceRecording, ApiError> {
+    pub(crate) async fn create_trace(&self, new: NewTrace) -> Result<TraceRecording, ApiError> {
         let definition = validate(new)?;
         if self.trace_record(&definition.name).is_ok() {
             return Err(ApiError::invalid(format_args!(
@@ -139,7 +139,7 @@ impl Admin {
     }
 
     /// Stopping a recording that has ended changes nothing.
-    pub async fn stop_trace(&self, name: &str) -> Result<TraceRecording, ApiError> {
+    pub(crate) async fn stop_trace(&self, name: &str) -> Result<TraceRecording, ApiError> {
         let view = self.end_trace(self.trace_record(name)?, TraceState::Stopped);
         self.commit_records().await.map(|()| view)
     }
@@ -152,7 +152,7 @@ impl Admin {
         self.store_trace(trace)
     }
 
-    pub async fn delete_trace(&self, name: &str) -> Result<(), ApiError> {
+    pub(crate) async fn delete_trace(&self, name: &str) -> Result<(), ApiError> {
         if !self.records.remove(&format!("{PREFIX}{name}")) {
             return Err(ApiError::not_found(name));
         }
@@ -160,7 +160,7 @@ impl Admin {
     }
 
     /// A zip file with one text file for each node, holding what has been recorded so far.
-    pub async fn trace_file(&self, name: &str) -> Result<Vec<u8>, ApiError> {
+    pub(crate) async fn trace_file(&self, name: &str) -> Result<Vec<u8>, ApiError> {
         let file = AdminFile::Trace(self.trace_record(name)?.id);
         let _alone = self.zipping.lock().await;
         let mut zip = Zip::new();

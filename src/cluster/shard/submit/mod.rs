@@ -1,15 +1,15 @@
 //! Command submission: sends this node's commands to the shard's leader and returns their outcomes.
 
 mod notify;
-pub mod pacing;
-pub mod pending;
-pub mod proposer;
+pub(crate) mod pacing;
+pub(crate) mod pending;
+pub(crate) mod proposer;
 mod resend;
-pub mod run;
-pub mod sequence;
-pub mod submitter;
-pub mod waiter;
+pub(crate) mod run;
+pub(crate) mod sequence;
+pub(crate) mod submitter;
+pub(crate) mod waiter;
 
-pub use proposer::Proposer;
+pub(crate) use proposer::Proposer;
 pub use sequence::PublishSequence;
-pub use submitter::Submitter;
+pub(crate) use submitter::Submitter;

@@ -37,7 +37,7 @@ pub(super) struct Pace {
 }
 
 impl Pace {
-    pub fn join(self, later: &Self) -> Self {
+    pub(crate) fn join(self, later: &Self) -> Self {
         Self {
             arrived: self.arrived,
             messages: self.messages + later.messages,
@@ -51,7 +51,7 @@ impl Pace {
 /// The handshakes that a node expects from the clients that it has just answered. They may be for any
 /// shard.
 #[derive(Default)]
-pub struct Expected {
+pub(crate) struct Expected {
     /// Their number, and until when they are expected.
     handshakes: Mutex<Option<(usize, Instant)>>,
     pub(super) arrived: Notify,
@@ -100,7 +100,7 @@ pub(super) struct Pacer<'a> {
 }
 
 impl<'a> Pacer<'a> {
-    pub fn new(expected: &'a Expected, shards: u16, now: Instant) -> Self {
+    pub(crate) fn new(expected: &'a Expected, shards: u16, now: Instant) -> Self {
         Self {
             expected,
             gap: (GAP * u32::from(shards)).min(WAIT_MAX),
@@ -111,7 +111,7 @@ impl<'a> Pacer<'a> {
     }
 
     /// Classifies a new batch.
-    pub fn arrived(&mut self, batch: &Batch, now: Instant) -> Pace {
+    pub(crate) fn arrived(&mut self, batch: &Batch, now: Instant) -> Pace {
         let mut messages = 0;
         let mut handshakes = 0;
         let mut has_events = false;
@@ -144,7 +144,7 @@ impl<'a> Pacer<'a> {
 
     /// Until when batches wait for more, or `None` if they are due. `in_flight` has the entries that
     /// are not committed yet.
-    pub fn wait_until<'p>(
+    pub(crate) fn wait_until<'p>(
         &self,
         waiting: &Pace,
         in_flight: impl ExactSizeIterator<Item = &'p Pace>,
@@ -174,14 +174,14 @@ impl<'a> Pacer<'a> {
     }
 
     /// Call this before the entry is appended.
-    pub fn proposing(&mut self, entry: &Pace, now: Instant) {
+    pub(crate) fn proposing(&mut self, entry: &Pace, now: Instant) {
         self.proposed = now;
         self.paced_until_message_of = entry.last_publisher.clone().filter(|_| entry.messages > 1);
     }
 
     /// Expects the entry's clients for twice as long as its commit took. A fixed time would be too
     /// short for a busy node, or slow down a fast one.
-    pub fn committed(&mut self, entry: &Pace, took: Duration, now: Instant) {
+    pub(crate) fn committed(&mut self, entry: &Pace, took: Duration, now: Instant) {
         self.commit = took;
         if entry.handshakes > 0 {
             self.expected

@@ -33,22 +33,22 @@ use super::run::{CommandRun, RUN_COMMANDS_MAX};
 use super::waiter::{Completed, Replies, Waiter};
 
 /// Maximum pending commands per shard.
-pub const PENDING_COMMANDS_MAX: usize = 64 * 1024;
+pub(crate) const PENDING_COMMANDS_MAX: usize = 64 * 1024;
 /// Maximum approximate bytes of pending commands per shard.
-pub const PENDING_BYTES_MAX: usize = 64 * 1024 * 1024;
+pub(crate) const PENDING_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Maximum bytes of pending large payloads per shard. The last one may exceed it. Payloads are
 /// shared, not copied.
-pub const PENDING_BULK_BYTES_MAX: usize = 1024 * 1024 * 1024;
+pub(crate) const PENDING_BULK_BYTES_MAX: usize = 1024 * 1024 * 1024;
 /// Maximum batches in flight. Commands submitted meanwhile go into the next batch. The leader packs
 /// all it has into one entry, which commands held back by a full window miss.
-pub const WINDOW_BATCHES: usize = 64;
+pub(crate) const WINDOW_BATCHES: usize = 64;
 /// The same limit once the batches in flight fill a whole entry.
-pub const WINDOW_LARGE_BATCHES: usize = 4;
+pub(crate) const WINDOW_LARGE_BATCHES: usize = 4;
 /// A waiter fails after this long without an outcome or progress.
-pub const GIVE_UP_MS: u64 = 10_000;
+pub(crate) const GIVE_UP_MS: u64 = 10_000;
 
 /// The queue of one shard.
-pub struct Pending {
+pub(crate) struct Pending {
     /// Multiplies the limits on pending commands and bytes.
     pub(super) limit_factor: usize,
     node: NodeId,
@@ -154,7 +154,7 @@ impl Bulk {
 }
 
 impl Pending {
-    pub fn new(node: NodeId, incarnation: Incarnation) -> Self {
+    pub(crate) fn new(node: NodeId, incarnation: Incarnation) -> Self {
         Self {
             limit_factor: 1,
             node,
@@ -175,20 +175,20 @@ impl Pending {
         }
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.commands == 0
     }
 
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.commands
     }
 
-    pub fn incarnation(&self) -> Incarnation {
+    pub(crate) fn incarnation(&self) -> Incarnation {
         self.incarnation
     }
 
     /// When the oldest command in flight was submitted. The parts of a large payload do not count.
-    pub fn oldest_ms(&self) -> Option<u64> {
+    pub(crate) fn oldest_ms(&self) -> Option<u64> {
         self.sent
             .iter()
             .map(|sent| sent.submitted_ms)
@@ -205,7 +205,7 @@ impl Pending {
     }
 
     /// When a command was last completed, or the queue was empty.
-    pub fn progress_ms(&self) -> u64 {
+    pub(crate) fn progress_ms(&self) -> u64 {
         self.progress_ms
     }
 
@@ -214,7 +214,7 @@ impl Pending {
     /// that never gives up: its publisher is not read while too much of it waits to be stored.
     ///
     /// A command whose publish sequence is broken is refused.
-    pub fn push(
+    pub(crate) fn push(
         &mut self,
         command: Cut,
         waiter: Option<Waiter>,
@@ -344,7 +344,7 @@ impl Pending {
         clippy::cast_precision_loss,
         reason = "a share of less than 2^32 bytes"
     )]
-    pub fn fullness(&self) -> f64 {
+    pub(crate) fn fullness(&self) -> f64 {
         let share = |used: usize, max: usize| used as f64 / (max * self.limit_factor) as f64;
         share(self.commands, PENDING_COMMANDS_MAX)
             .max(share(self.bytes, PENDING_BYTES_MAX))
@@ -416,7 +416,7 @@ impl Pending {
     }
 
     /// Whether a batch can be sent now, without waiting for an outcome.
-    pub fn has_next(&self) -> bool {
+    pub(crate) fn has_next(&self) -> bool {
         let has_due =
             !self.bulk.is_empty() || (!self.unsent.is_empty() && self.held_until_ms.is_none());
         self.resend < self.sent.len() || (has_due && self.has_capacity())
@@ -432,7 +432,7 @@ impl Pending {
     }
 
     /// The next batch to send. Returns the same batch until `batch_sent` is called.
-    pub fn next_batch(&mut self) -> Option<Batch> {
+    pub(crate) fn next_batch(&mut self) -> Option<Batch> {
         if let Some(sent) = self.sent.get(self.resend) {
             return Some(sent.batch.clone());
         }
@@ -572,7 +572,7 @@ impl Pending {
 
     /// Marks the batch that starts at `first_seq` as sent, unless the queue was rewound or the
     /// batch completed meanwhile.
-    pub fn batch_sent(&mut self, first_seq: u64) {
+    pub(crate) fn batch_sent(&mut self, first_seq: u64) {
         if self
             .sent
             .get(self.resend)
@@ -583,14 +583,19 @@ impl Pending {
     }
 
     /// Schedules all incomplete batches for resending, oldest first.
-    pub fn rewind(&mut self) {
+    pub(crate) fn rewind(&mut self) {
         self.resend = 0;
     }
 
     /// Completes commands that were applied locally. A command up to `applied_seq` without an
     /// answer was skipped by a snapshot, and fails with `Unknown`. Failures come last in the
     /// replies.
-    pub fn complete(&mut self, answers: Vec<Answer>, applied_seq: u64, now_ms: u64) -> Replies {
+    pub(crate) fn complete(
+        &mut self,
+        answers: Vec<Answer>,
+        applied_seq: u64,
+        now_ms: u64,
+    ) -> Replies {
         let mut replies = Replies::with_capacity(answers.len());
         let mut applied_seq = applied_seq;
         for answer in answers {
@@ -668,7 +673,7 @@ impl Pending {
     /// Fails waiters that have timed out. An unsent command is withdrawn. A sent one stays and may
     /// still apply, so its outcome is unknown. Commands without a waiter stay, and so do those that
     /// never give up.
-    pub fn give_up(&mut self, now_ms: u64) -> Replies {
+    pub(crate) fn give_up(&mut self, now_ms: u64) -> Replies {
         let late = |submitted_ms: u64| now_ms.saturating_sub(submitted_ms) >= GIVE_UP_MS;
         let mut replies = Replies::new();
         for sent in self.sent.iter_mut().filter(|sent| late(sent.submitted_ms)) {
@@ -759,7 +764,7 @@ impl Pending {
     }
 
     /// Withdraws a connection's connect command. Returns false if it was sent or is not here.
-    pub fn withdraw_connect(&mut self, connection: ConnectionRef) -> bool {
+    pub(crate) fn withdraw_connect(&mut self, connection: ConnectionRef) -> bool {
         let is_it = |unsent: &Unsent| {
             unsent
                 .command
@@ -780,7 +785,7 @@ impl Pending {
     }
 
     /// Starts a new incarnation and fails all commands of the old one.
-    pub fn renew(&mut self, incarnation: Incarnation) -> Replies {
+    pub(crate) fn renew(&mut self, incarnation: Incarnation) -> Replies {
         let sent = self.sent.drain(..).flat_map(|sent| sent.waiters).flatten();
         let unsent = self.unsent.drain(..).filter_map(|unsent| unsent.waiter);
         let bulk = self.bulk.drain(..).filter_map(|bulk| bulk.last.waiter);

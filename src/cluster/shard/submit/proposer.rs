@@ -33,19 +33,19 @@ const CLOCK_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Accepts batches for a shard on its leader.
 #[derive(Clone)]
-pub struct Proposer {
+pub(crate) struct Proposer {
     queue: mpsc::Sender<Batch>,
 }
 
 impl Proposer {
-    pub fn new() -> (Self, mpsc::Receiver<Batch>) {
+    pub(crate) fn new() -> (Self, mpsc::Receiver<Batch>) {
         let (queue, batches) = mpsc::channel(QUEUE_BATCHES_MAX);
         (Self { queue }, batches)
     }
 
     /// Returns false if the queue is full. If an accepted batch is not proposed, its origin resends
     /// it.
-    pub fn offer(&self, batch: Batch) -> bool {
+    pub(crate) fn offer(&self, batch: Batch) -> bool {
         self.queue.try_send(batch).is_ok()
     }
 }
@@ -76,7 +76,7 @@ impl Waiting {
 }
 
 /// Proposes until all proposers are gone or the group stopped.
-pub async fn run(
+pub(crate) async fn run(
     raft: Raft,
     clock: Arc<ShardClock>,
     expected: Arc<Expected>,

@@ -48,7 +48,7 @@ pub struct Submitter {
 }
 
 impl Submitter {
-    pub fn new(shard: ShardId, node: NodeId, incarnation: Incarnation) -> Self {
+    pub(crate) fn new(shard: ShardId, node: NodeId, incarnation: Incarnation) -> Self {
         Self {
             shard,
             node,
@@ -73,7 +73,7 @@ impl Submitter {
 
     /// Submits a command and returns a receiver for its outcome. A refusal breaks the publish
     /// sequence.
-    pub fn submit(
+    pub(crate) fn submit(
         &self,
         command: Command,
         leader: &LeaderView,
@@ -89,7 +89,7 @@ impl Submitter {
     }
 
     /// Like `submit`, for a command whose effect ends with this process.
-    pub fn submit_volatile(
+    pub(crate) fn submit_volatile(
         &self,
         command: Command,
         leader: &LeaderView,
@@ -172,7 +172,7 @@ impl Submitter {
     }
 
     /// Withdraws a connection's connect command. Returns false if it may still take effect.
-    pub fn withdraw_connect(&self, connection: ConnectionRef) -> bool {
+    pub(crate) fn withdraw_connect(&self, connection: ConnectionRef) -> bool {
         self.pending.lock().withdraw_connect(connection)
     }
 
@@ -227,7 +227,7 @@ impl Submitter {
     }
 
     /// Completes the waiters of commands that the local replica has applied.
-    pub fn complete(
+    pub(crate) fn complete(
         &self,
         answers: Vec<Answer>,
         applied_seq: impl FnOnce(NodeId, Incarnation) -> u64,
@@ -263,19 +263,19 @@ impl Submitter {
     }
 
     /// Refuses further commands and fails the pending ones, because the node is stopping.
-    pub fn close(&self) {
+    pub(crate) fn close(&self) {
         self.closed.store(true, Ordering::Release);
         let incarnation = self.pending.lock().incarnation();
         self.renew(incarnation);
     }
 
     /// Checks at once for commands to resend. Called when a link comes up.
-    pub fn wake(&self) {
+    pub(crate) fn wake(&self) {
         self.notifier.wake();
     }
 
     /// Commands without an outcome yet.
-    pub fn pending_count(&self) -> usize {
+    pub(crate) fn pending_count(&self) -> usize {
         self.pending.lock().len()
     }
 
@@ -285,12 +285,12 @@ impl Submitter {
     }
 
     /// The fill ratio of the pending queue. At 1, commands are refused.
-    pub fn fullness(&self) -> f64 {
+    pub(crate) fn fullness(&self) -> f64 {
         self.pending.lock().fullness()
     }
 
     /// Sends until cancelled.
-    pub async fn run(
+    pub(crate) async fn run(
         self: Arc<Self>,
         mut leader: watch::Receiver<LeaderView>,
         proposer: Proposer,

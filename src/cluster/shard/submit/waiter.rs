@@ -15,7 +15,7 @@ use super::run::Refusals;
 /// A command's outcome and the index of its log entry. The index is 0 if the command was refused
 /// without an entry.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Completed {
+pub(crate) struct Completed {
     pub outcome: Outcome,
     pub index: u64,
 }
@@ -24,7 +24,7 @@ pub struct Completed {
 pub(crate) type RunResult = Result<(Refusals, u64), SubmitError>;
 
 /// A caller that waits for an outcome.
-pub struct Waiter {
+pub(crate) struct Waiter {
     answer: Answer,
     /// The sequence to break if this command fails.
     pub(super) sequence: Option<Arc<PublishSequence>>,
@@ -46,7 +46,7 @@ enum Answer {
 }
 
 impl Waiter {
-    pub fn new(
+    pub(crate) fn new(
         answer: oneshot::Sender<Result<Completed, SubmitError>>,
         sequence: Option<Arc<PublishSequence>>,
     ) -> Self {
@@ -78,7 +78,7 @@ impl Waiter {
 
     /// Accepts an outcome that a crash of this node would undo.
     #[must_use]
-    pub fn of_volatile(self) -> Self {
+    pub(crate) fn of_volatile(self) -> Self {
         Self {
             is_volatile: true,
             ..self
@@ -148,10 +148,10 @@ pub(super) fn retains_qos0(command: &Command) -> bool {
 }
 
 /// Waiters and their results, to be sent outside of any lock.
-pub type Replies = Vec<(Waiter, Result<Completed, SubmitError>)>;
+pub(crate) type Replies = Vec<(Waiter, Result<Completed, SubmitError>)>;
 
 /// Sends the results. Waiters that are gone are ignored.
-pub fn send_replies(replies: Replies) {
+pub(crate) fn send_replies(replies: Replies) {
     for (waiter, result) in replies {
         match waiter.answer {
             Answer::One(sender) => _ = sender.send(result),

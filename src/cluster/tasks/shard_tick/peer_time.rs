@@ -81,7 +81,7 @@ fn nobody_knows(node: &ClusterState, shard: &Shard) -> bool {
         > voters.len()
 }
 
-pub fn on_request(node: &ClusterState, from: NodeId, sent_ms: u64) {
+pub(crate) fn on_request(node: &ClusterState, from: NodeId, sent_ms: u64) {
     let Some(transport) = &node.transport else {
         return;
     };
@@ -93,7 +93,12 @@ pub fn on_request(node: &ClusterState, from: NodeId, sent_ms: u64) {
     transport.send_control(from, Control::ShardTimes { sent_ms, times_ms });
 }
 
-pub fn on_response(node: &ClusterState, from: NodeId, sent_ms: u64, times_ms: &[Option<u64>]) {
+pub(crate) fn on_response(
+    node: &ClusterState,
+    from: NodeId,
+    sent_ms: u64,
+    times_ms: &[Option<u64>],
+) {
     let is_precise = |round_trip_ms: &u64| Duration::from_millis(*round_trip_ms) <= ROUND_TRIP_MAX;
     let Some(round_trip_ms) = monotonic_ms().checked_sub(sent_ms).filter(is_precise) else {
         return;

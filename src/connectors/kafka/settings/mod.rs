@@ -94,7 +94,7 @@ impl PartialEq for Pattern {
 }
 
 impl Pattern {
-    pub fn parse(text: &str) -> Option<Self> {
+    pub(crate) fn parse(text: &str) -> Option<Self> {
         // Checked alone first, because the group would make `a)|(b` valid.
         Regex::new(text)
             .and_then(|_| Regex::new(&format!("^(?:{text})$")))
@@ -103,7 +103,7 @@ impl Pattern {
     }
 
     /// The pattern as it is in the file.
-    pub fn text(&self) -> &str {
+    pub(crate) fn text(&self) -> &str {
         self.0
             .as_str()
             .strip_prefix("^(?:")
@@ -112,7 +112,7 @@ impl Pattern {
     }
 
     /// Patterns do not match Kafka's internal topics.
-    pub fn matches(&self, topic: &str) -> bool {
+    pub(crate) fn matches(&self, topic: &str) -> bool {
         !matches!(
             topic,
             "__consumer_offsets" | "__transaction_state" | "__share_group_state"
@@ -140,7 +140,7 @@ pub(super) fn connector_name(id: &str) -> String {
 
 impl Cluster {
     /// Whether both definitions lead to the same servers, as far as the file shows.
-    pub fn is_same(&self, other: &Self) -> bool {
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
         self.bootstrap_servers.split(',').any(|own| {
             other
                 .bootstrap_servers
@@ -170,7 +170,7 @@ pub(super) fn is_tls_1_3(suite: &SupportedCipherSuite) -> bool {
 }
 
 impl FromKafka {
-    pub fn reads(&self, topic: &str) -> bool {
+    pub(crate) fn reads(&self, topic: &str) -> bool {
         self.topics.iter().any(|name| name == topic)
             || self.patterns.iter().any(|pattern| pattern.matches(topic))
     }

@@ -91,7 +91,7 @@ impl AccessTable {
     }
 
     /// The approximate memory of all records.
-    pub fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 

@@ -92,29 +92,6 @@ impl State {
         count
     }
 
-    /// The limit to use for the next `Expire` command, at most `limit`.
-    ///
-    /// An expiring session's queue is removed as a whole, so the batch ends once those queues hold
-    /// `entries_max` entries. The result may exceed the current number of deadlines, because a
-    /// queue becomes due again for each expired message.
-    pub fn expire_batch_len(&self, now_ms: u64, limit: u32, entries_max: usize) -> u32 {
-        let mut count = 0;
-        let mut entries = 0;
-        for (_, key) in self.due.through(now_ms) {
-            if let DueKey::Session(client) = key {
-                entries += self
-                    .sessions
-                    .get(client)
-                    .map_or(0, |session| session.queue.entries.len());
-            }
-            count += 1;
-            if count >= limit || entries >= entries_max {
-                return count.min(limit);
-            }
-        }
-        limit
-    }
-
     /// Handles up to `limit` due items. Unless `is_heard`, expired messages are only counted.
     pub(super) fn expire(&mut self, scope: &mut Scope, limit: u32, is_heard: bool) {
         let mut channels = Vec::new();

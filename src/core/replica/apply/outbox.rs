@@ -63,10 +63,10 @@ impl State {
             event,
             at_ms: stamp.at_ms,
             facts,
+            version: stamp.version,
+            ended_on,
             rendered: RenderedOnce::default(),
-        }
-        .with_version(stamp.version)
-        .with_ended_on(ended_on);
+        };
         if scope.bypass_outbox {
             let (node, incarnation, _) = scope.origin;
             scope.emit(Event::Unheard {

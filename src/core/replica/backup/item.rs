@@ -226,7 +226,7 @@ pub fn shift_header(header: &mut Header, by_ms: i64) {
 }
 
 impl Held {
-    pub fn whole(message: Arc<Message>) -> Self {
+    pub(crate) fn whole(message: Arc<Message>) -> Self {
         Self {
             message,
             shared: None,

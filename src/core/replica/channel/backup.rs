@@ -51,7 +51,7 @@ pub struct BackupMessage {
 }
 
 impl BackupMessage {
-    pub fn size_bytes(&self) -> usize {
+    pub(crate) fn size_bytes(&self) -> usize {
         let names = self.header.rerouted_from.len() + self.header.delivery.dead_letter.len();
         names + self.requeued_to.as_ref().map_or(0, |name| name.len()) + self.content.size_bytes()
     }
@@ -59,7 +59,7 @@ impl BackupMessage {
 
 /// What a record contributes to a backup.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Exported {
+pub(crate) enum Exported {
     /// The last transfer that the shard has accepted from each shard.
     Accepted(BTreeMap<ShardId, u64>),
     /// For `ChannelCommand::Restore`. All channels precede all messages.
@@ -83,7 +83,11 @@ pub struct Exporter {
 
 impl Exporter {
     /// Takes the next record in key order. Records that are not of channels yield nothing.
-    pub fn record(&mut self, key: &[u8], value: &[u8]) -> Result<Option<Exported>, RecordError> {
+    pub(crate) fn record(
+        &mut self,
+        key: &[u8],
+        value: &[u8],
+    ) -> Result<Option<Exported>, RecordError> {
         let Ok(RecordKey::Channel(record)) = RecordKey::decode(key) else {
             return Ok(None);
         };

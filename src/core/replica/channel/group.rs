@@ -5,7 +5,7 @@
 //! subscribers use `durable_group` instead.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::ops::{Bound, Range};
+use std::ops::Range;
 
 use bytestring::ByteString;
 use serde::{Deserialize, Serialize};
@@ -74,7 +74,10 @@ impl Group {
         self.returned.extend(self.members.remove(&member).flatten());
     }
 
+    #[cfg(test)]
     fn next_member(&self) -> Option<HolderId> {
+        use std::ops::Bound;
+
         let after = self.last_served.map_or(Bound::Unbounded, Bound::Excluded);
         self.members
             .range((after, Bound::Unbounded))
@@ -178,6 +181,7 @@ impl Edit<'_> {
 }
 
 impl Channel {
+    #[cfg(test)]
     pub(crate) fn group_turn(&self, group: &str, member: HolderId, done: Option<u64>) -> GroupTurn {
         let Some(group) = self.head.groups.get(group) else {
             return GroupTurn::NotMember;

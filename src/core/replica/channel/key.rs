@@ -51,7 +51,7 @@ impl Pattern {
     }
 
     /// Whether the pattern's channels hold messages.
-    pub fn is_stored(self) -> bool {
+    pub(crate) fn is_stored(self) -> bool {
         matches!(self, Self::Store | Self::Queues)
     }
 

@@ -10,7 +10,7 @@ use super::message::{Content, Header, StoredMessage};
 use super::table::{ChannelHead, Edit};
 
 /// A page of events ends before it exceeds this size, unless it is one event.
-pub const PAGE_BYTES: u64 = 256 * 1024;
+pub(crate) const PAGE_BYTES: u64 = 256 * 1024;
 const PAGE_MESSAGES: usize = 1024;
 
 /// The memory of an event's slot.

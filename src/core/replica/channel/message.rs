@@ -91,7 +91,7 @@ impl Header {
 
 /// The record of a message.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct StoredMessage {
+pub(crate) struct StoredMessage {
     pub header: Header,
     pub content: Arc<Content>,
 }

@@ -31,15 +31,15 @@ mod tests;
 mod transfer;
 mod unconfirmed;
 
-pub use backup::{BackupChannel, BackupMessage, Exported, Exporter};
+pub(crate) use backup::Exported;
+pub use backup::{BackupChannel, BackupMessage, Exporter};
 pub use command::{
     Capacity, ChannelCommand, ChannelOutcome, ChannelRefusal, HolderId, ReceiveCommand, Retention,
     Settlement, Start,
 };
 pub use group::{GroupTurn, MEMBERS_MAX};
 pub use key::{ChannelKey, Pattern};
-pub use log::PAGE_BYTES;
-pub use message::{Content, Delivery, Header, StoredMessage, Traffic};
+pub use message::{Content, Delivery, Header, Traffic};
 pub use queue::LEASE_MESSAGES_MAX;
 pub use read::{ChannelMessage, ChannelSummary, MessageRead, QueueHead};
 pub use table::ChangedChannels;

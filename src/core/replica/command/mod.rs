@@ -397,7 +397,7 @@ pub enum Command {
     /// Applies a command that has no message, with options. Outcome: that of `command`, or `Stale`.
     With {
         options: Vec<CommandOption>,
-        command: Box<Command>,
+        command: Box<Self>,
     },
     /// Wraps a `Connect`, `ConnectWithin` or `Disconnect` whose lifecycle events have no
     /// subscribers. The events bypass the outbox and are emitted only to be counted. Outcome: that

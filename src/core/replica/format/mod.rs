@@ -18,7 +18,7 @@ mod pinned_test;
 #[cfg(test)]
 mod round_trip_test;
 
-pub use carrier::EncodedCommand;
+pub(crate) use carrier::EncodedCommand;
 pub(super) use drop::{EventMessages, EventReader, as_before_version_11, event_referring_to};
 
 /// The bytes that identify a command in an envelope, for the tests that pin them.

@@ -25,6 +25,7 @@ impl ToRetain {
         self.in_order.len()
     }
 
+    #[cfg(test)]
     pub(crate) fn after(&self, after: Position) -> impl Iterator<Item = &(Position, Arc<Message>)> {
         let start = self
             .in_order

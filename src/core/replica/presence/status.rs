@@ -68,7 +68,7 @@ impl Presence {
         }
     }
 
-    pub fn size_bytes(&self) -> usize {
+    pub(crate) fn size_bytes(&self) -> usize {
         Self::OVERHEAD_BYTES
             + self.client.len()
             + self.username.as_ref().map_or(0, |name| name.len())

@@ -20,7 +20,7 @@ pub use groups::Group;
 pub use held::Held;
 pub use lazy::LazyQueue;
 pub use limits::StoredLimits;
-pub use on_disk::READ_ENTRIES_MAX;
+pub(crate) use on_disk::READ_ENTRIES_MAX;
 pub use queue::{IN_FLIGHT_MAX, Queue, QueueHead};
 pub use read::{Fetch, Found, QueueRead};
 pub use slot::{QueueEntry, QueueStep, Slot};

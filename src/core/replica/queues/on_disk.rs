@@ -28,7 +28,7 @@ use crate::replica::records::{
 pub(crate) const RESIDENT_FIRST: usize = 128;
 
 /// Entries per disk read. `READ_BYTES_MAX` is the approximate limit in bytes.
-pub const READ_ENTRIES_MAX: usize = 64;
+pub(crate) const READ_ENTRIES_MAX: usize = 64;
 const READ_BYTES_MAX: usize = 256 * 1024;
 
 /// The entries that are read ahead while one log entry is applied fill at most this many reads.

@@ -39,7 +39,7 @@ pub struct QueueHead {
 
 impl QueueHead {
     /// The head of a queue that never had an entry.
-    pub fn new(limit: u32, discard_oldest: bool) -> Self {
+    pub(crate) fn new(limit: u32, discard_oldest: bool) -> Self {
         Self {
             next_seq: 1,
             sent_seq: 0,

@@ -242,7 +242,7 @@ impl Slot {
         self.packed >> FACT_BITS
     }
 
-    pub fn qos(&self) -> QoS {
+    pub(crate) fn qos(&self) -> QoS {
         match self.packed & QOS {
             0 => QoS::AtMostOnce,
             1 => QoS::AtLeastOnce,
@@ -251,17 +251,17 @@ impl Slot {
     }
 
     /// Came from a retained message at subscribe time.
-    pub fn is_retained_origin(&self) -> bool {
+    pub(crate) fn is_retained_origin(&self) -> bool {
         self.packed & RETAINED_ORIGIN != 0
     }
 
     /// False after PUBREC: only PUBREL is still to be exchanged.
-    pub fn has_message(&self) -> bool {
+    pub(crate) fn has_message(&self) -> bool {
         self.packed & HAS_MESSAGE != 0
     }
 
     /// Shard time in ms; `None` never.
-    pub fn expires_at_ms(&self) -> Option<u64> {
+    pub(crate) fn expires_at_ms(&self) -> Option<u64> {
         match self.rest.as_deref()? {
             Rest::Expires(at_ms) => Some(*at_ms),
             Rest::Plain(message, _) => message.expires_at_ms(),
@@ -271,7 +271,7 @@ impl Slot {
     }
 
     /// Whether the message is on disk only.
-    pub fn is_stub(&self) -> bool {
+    pub(crate) fn is_stub(&self) -> bool {
         self.has_message() && self.message().is_none()
     }
 
@@ -285,7 +285,7 @@ impl Slot {
     }
 
     /// The whole entry; `None` if its message is on disk only.
-    pub fn entry(&self) -> Option<QueueEntry> {
+    pub(crate) fn entry(&self) -> Option<QueueEntry> {
         match self.rest.as_deref() {
             Some(Rest::Whole(whole)) => Some(whole.entry.clone()),
             Some(Rest::Plain(message, retain)) => Some(QueueEntry {

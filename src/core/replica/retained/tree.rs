@@ -45,7 +45,7 @@ impl RetainedTree {
         Some(removed)
     }
 
-    pub fn get(&self, topic: &str) -> Option<&Arc<Message>> {
+    pub(crate) fn get(&self, topic: &str) -> Option<&Arc<Message>> {
         self.messages
             .get(&topic as &dyn Topic)
             .map(|entry| &entry.0)
@@ -62,7 +62,11 @@ impl RetainedTree {
 
     /// Like [`Self::matching`], but continues after a topic that a search for the filter has
     /// reached.
-    pub fn matching_after<'a>(&'a self, filter: &'a str, after: Option<&str>) -> Matching<'a> {
+    pub(crate) fn matching_after<'a>(
+        &'a self,
+        filter: &'a str,
+        after: Option<&str>,
+    ) -> Matching<'a> {
         let levels: Vec<&str> = filter.split('/').collect();
         let range = match after {
             Some(after) => self
@@ -128,12 +132,13 @@ impl RetainedTree {
         self.messages.len()
     }
 
-    pub fn is_empty(&self) -> bool {
+    #[cfg(test)]
+    pub(crate) fn is_empty(&self) -> bool {
         self.messages.is_empty()
     }
 
     /// Bytes of all messages (`Message::size_bytes`).
-    pub fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 

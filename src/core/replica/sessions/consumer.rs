@@ -91,7 +91,7 @@ pub struct Declaration {
 }
 
 impl ConsumerCommand {
-    pub fn new(name: impl Into<ByteString>, action: ConsumerAction) -> Self {
+    pub(crate) fn new(name: impl Into<ByteString>, action: ConsumerAction) -> Self {
         Self {
             name: name.into(),
             action,

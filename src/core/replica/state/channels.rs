@@ -25,7 +25,7 @@ impl State {
     }
 
     /// The approximate memory that the channels and the indexes of their messages take.
-    pub fn channel_memory_bytes(&self) -> u64 {
+    pub(crate) fn channel_memory_bytes(&self) -> u64 {
         self.channels.usage.memory_bytes
     }
 
@@ -93,7 +93,8 @@ impl State {
 
     /// The first waiting messages of a queue that have not expired at `now_ms`, in shard time. The
     /// first of them may exceed `bytes_max`.
-    pub fn peek_queue(
+    #[cfg(test)]
+    pub(crate) fn peek_queue(
         &self,
         key: &ChannelKey,
         messages_max: usize,
@@ -171,7 +172,8 @@ impl State {
     }
 
     /// Whether a member should claim events now. `done` is as in `ChannelCommand::Claim`.
-    pub fn group_turn(
+    #[cfg(test)]
+    pub(crate) fn group_turn(
         &self,
         key: &ChannelKey,
         group: &str,
@@ -231,7 +233,7 @@ impl State {
     }
 
     /// The number of this shard's newest transfer; 0 before the first.
-    pub fn last_transfer(&self) -> u64 {
+    pub(crate) fn last_transfer(&self) -> u64 {
         self.channels.registry.last_transfer
     }
 

@@ -233,7 +233,8 @@ impl State {
     }
 
     /// Whether a session's queue has no room for another message of the size that it holds.
-    pub fn is_full(&self, client: &ByteString) -> bool {
+    #[cfg(test)]
+    pub(crate) fn is_full(&self, client: &ByteString) -> bool {
         self.is_queue_full(&QueueOwner::Session(client.clone()))
     }
 

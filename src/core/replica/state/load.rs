@@ -338,7 +338,11 @@ impl State {
         let (ended_on, value) = split_prefix(key, value)?;
         let decoded = match decode_versioned::<u64, Lifecycle>(key, value)? {
             Some((version, lifecycle)) => Some((
-                OutboxEvent::Lifecycle(lifecycle.with_version(version).with_ended_on(ended_on)),
+                OutboxEvent::Lifecycle(Lifecycle {
+                    version,
+                    ended_on,
+                    ..lifecycle
+                }),
                 None,
             )),
             None => self.decode_with_payload(key, value, message_of_event_mut)?,

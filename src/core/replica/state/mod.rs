@@ -433,7 +433,7 @@ impl State {
     }
 
     /// Whether a backup's retained message is newer than the one that its topic has.
-    pub fn would_restore_retained(&self, message: &Message) -> bool {
+    pub(crate) fn would_restore_retained(&self, message: &Message) -> bool {
         self.retained
             .tree
             .get(&message.topic)
@@ -497,7 +497,8 @@ impl State {
 
     /// Messages with RETAIN in the outbox after `after`, in order: those their topics' shards will
     /// retain.
-    pub fn to_retain_after(&self, after: Position) -> Vec<(Position, Arc<Message>)> {
+    #[cfg(test)]
+    pub(crate) fn to_retain_after(&self, after: Position) -> Vec<(Position, Arc<Message>)> {
         self.outbox
             .to_retain()
             .after(after)
@@ -583,7 +584,7 @@ impl State {
     }
 
     /// A stored message on this node's wall clock.
-    pub fn in_local_time(&self, message: &Arc<Message>) -> Arc<Message> {
+    pub(crate) fn in_local_time(&self, message: &Arc<Message>) -> Arc<Message> {
         shifted(message, self.to_local_ms())
     }
 

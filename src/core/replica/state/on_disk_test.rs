@@ -558,6 +558,15 @@ fn a_large_payload_is_shared_while_in_use_and_leaves_memory_with_its_last_messag
     assert_eq!(bench.state.failure(), None);
 }
 
+fn batch(items_max: u32, entries_max: usize) -> crate::replica::ExpiryBatch {
+    crate::replica::ExpiryBatch {
+        items_max,
+        entries_max,
+        bytes_max: u64::MAX,
+        is_heard: true,
+    }
+}
+
 #[test]
 fn sessions_that_end_are_taken_out_in_parts() {
     let (mut bench, _) = bench(BUDGET_BYTES, 100, false);
@@ -571,10 +580,10 @@ fn sessions_that_end_are_taken_out_in_parts() {
         bench.run(disconnect(client, on(1, 1, 1), false));
     }
     let due_ms = bench.now_ms + 100_000;
-    let of = |limit, entries| bench.state.expire_batch_len(due_ms, limit, entries);
+    let of = |limit, entries| bench.state.due_within(due_ms, batch(limit, entries));
     assert_eq!(
         [of(100, 1000), of(2, 1000), of(100, 15), of(100, 1)],
-        [100, 2, 2, 1]
+        [3, 2, 2, 1]
     );
 }
 
@@ -591,7 +600,7 @@ fn all_messages_of_a_queue_expire_together() {
     (0..50).for_each(|_| drop(bench.enqueue("c", &expiring("t", Some(1), now_ms))));
     bench.run(disconnect("c", on(1, 1, 1), false));
     bench.now_ms += 2_000;
-    let limit = bench.state.expire_batch_len(bench.now_ms, 1_000, 10_000);
+    let limit = bench.state.due_within(bench.now_ms, batch(1_000, 10_000));
     let (_, events) = bench.run(Command::Expire { limit });
     assert_eq!(outbox_of(&events), ["expire t"; 50]);
 }

@@ -303,10 +303,10 @@ impl State {
                 if let (OutboxEvent::Lifecycle(lifecycle), SessionFormat::Inline) =
                     (event, self.session_format)
                 {
-                    let ended_on = lifecycle.ended_on();
+                    let ended_on = lifecycle.ended_on;
                     let encoder =
                         RecordEncoder::with_prefix(ended_on.is_some().then_some(&ended_on));
-                    return Some(encoder.encode_versioned(lifecycle.version(), lifecycle));
+                    return Some(encoder.encode_versioned(lifecycle.version, lifecycle));
                 }
                 Some(event_value(event, self.reference_of(key)))
             }

@@ -302,7 +302,8 @@ impl State {
     }
 
     /// The number of payloads in the payload store, including unfinished uploads.
-    pub fn stored_payload_count(&self) -> usize {
+    #[cfg(test)]
+    pub(crate) fn stored_payload_count(&self) -> usize {
         self.payloads.len()
     }
 

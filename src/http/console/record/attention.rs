@@ -14,10 +14,10 @@ use troupemq_admin::service::QueueLimit;
 
 /// Drops and failed logins are listed for this long.
 const RECENT_MINUTES: u64 = 5;
-pub const RECENT_MS: u64 = RECENT_MINUTES * 60_000;
+pub(crate) const RECENT_MS: u64 = RECENT_MINUTES * 60_000;
 const NAMES_MAX: usize = 5;
 /// Longer names and errors are cut.
-pub const TEXT_BYTES_MAX: usize = 256;
+pub(crate) const TEXT_BYTES_MAX: usize = 256;
 
 /// One condition that needs an operator's attention.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -47,7 +47,7 @@ pub enum AttentionKind {
 /// What only a node itself knows.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Conditions {
+pub(crate) struct Conditions {
     pub failing_connectors: Vec<FailingConnector>,
     /// The number of each connector's dead letters, if it has any. Every node knows them.
     pub dead_letters: BTreeMap<String, u64>,
@@ -69,14 +69,14 @@ pub struct Conditions {
 /// The damaged places in a node's data: those that remain, and those that were repaired or given up
 /// since it started.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Damage {
+pub(crate) struct Damage {
     pub remaining: u64,
     pub repaired: u64,
     pub lost: u64,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct FailingConnector {
+pub(crate) struct FailingConnector {
     pub name: String,
     pub backlog: u64,
     pub error: String,
@@ -84,13 +84,13 @@ pub struct FailingConnector {
 
 /// A number of queue owners, and the names of the first few.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Names {
+pub(crate) struct Names {
     count: u64,
     first: Vec<String>,
 }
 
 impl Names {
-    pub fn add(&mut self, name: &str) {
+    pub(crate) fn add(&mut self, name: &str) {
         self.count += 1;
         if self.first.len() < NAMES_MAX {
             self.first.push(clip(name, TEXT_BYTES_MAX).into_owned());
@@ -108,7 +108,7 @@ impl<T: AsRef<str>> FromIterator<T> for Names {
 
 /// The stored queues that are at least 80 % full.
 #[derive(Debug, Clone, Default)]
-pub struct FullQueues {
+pub(crate) struct FullQueues {
     /// Those that drop or refuse messages.
     dropping: Names,
     /// Those that have reached their limits, and take messages because of their grace periods.
@@ -119,7 +119,7 @@ pub struct FullQueues {
 }
 
 impl FullQueues {
-    pub fn add(&mut self, name: &str, limit: QueueLimit) {
+    pub(crate) fn add(&mut self, name: &str, limit: QueueLimit) {
         let end = match limit {
             QueueLimit::GraceUntil(end) => end,
             QueueLimit::Full => return self.dropping.add(name),
@@ -160,7 +160,7 @@ impl FullQueues {
 
 /// A sliding window over a counter. It keeps one entry for each sample in which the counter rose.
 #[derive(Debug, Default)]
-pub struct RecentIncrease {
+pub(crate) struct RecentIncrease {
     total: u64,
     /// The time of each rise, and the total before it.
     rises: VecDeque<(u64, u64)>,
@@ -168,7 +168,7 @@ pub struct RecentIncrease {
 
 impl RecentIncrease {
     /// Returns the increase within the window.
-    pub fn sample(&mut self, total: u64, mono_ms: u64) -> u64 {
+    pub(crate) fn sample(&mut self, total: u64, mono_ms: u64) -> u64 {
         if total > self.total {
             self.rises
                 .push_back((mono_ms, std::mem::replace(&mut self.total, total)));
@@ -188,7 +188,7 @@ impl RecentIncrease {
 
 /// Describes the conditions of the named nodes and the full stored queues, most urgent first.
 /// `is_partial` says that a node's counts are missing, or were lost in a restart.
-pub fn list(
+pub(crate) fn list(
     nodes: &[(&str, &Conditions)],
     full_stored_queues: &FullQueues,
     is_partial: bool,

@@ -27,7 +27,7 @@ const ROWS_PER_NODE_MAX: usize = 100;
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase", default)]
-pub struct Busiest {
+pub(crate) struct Busiest {
     /// By the messages that clients published to them.
     topics: Vec<BusiestRow>,
     publishers: Vec<BusiestRow>,

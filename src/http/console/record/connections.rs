@@ -14,14 +14,14 @@ use troupemq_core::signal::{ConnectionFacts, Initiator};
 /// The memory for all clients' records.
 const BYTES_MAX: usize = 16 * 1024 * 1024;
 /// So that a flapping client does not displace the others.
-pub const PER_CLIENT_MAX: usize = 20;
+pub(crate) const PER_CLIENT_MAX: usize = 20;
 const NAME_BYTES_MAX: usize = 128;
 /// The estimated cost of a client's map entry and allocations.
 const CLIENT_BYTES: usize = 96;
 
 /// What one node knows of a connection.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Connection {
+pub(crate) struct Connection {
     pub connection: ConnectionRef,
     pub connected_ms: Option<u64>,
     pub source_ip: Option<Box<str>>,
@@ -32,7 +32,7 @@ pub struct Connection {
 
 /// The side that ended a connection, and its MQTT reason code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct End {
+pub(crate) struct End {
     pub initiator: Initiator,
     pub reason_code: Option<u8>,
 }
@@ -63,14 +63,19 @@ impl Connection {
 /// A cache with two generations: when the newer one has used half of the memory, the older one is
 /// discarded. A client moves to the newer one whenever it connects or disconnects.
 #[derive(Debug, Default)]
-pub struct Connections {
+pub(crate) struct Connections {
     newer: HashMap<Box<str>, Vec<Connection>>,
     older: HashMap<Box<str>, Vec<Connection>>,
     newer_bytes: usize,
 }
 
 impl Connections {
-    pub fn connected(&mut self, connection: ConnectionRef, facts: &ConnectionFacts, at_ms: u64) {
+    pub(crate) fn connected(
+        &mut self,
+        connection: ConnectionRef,
+        facts: &ConnectionFacts,
+        at_ms: u64,
+    ) {
         self.update(&facts.client_id, connection, |record| {
             record.connected_ms = Some(at_ms);
             record.source_ip = facts.client_ip.as_deref().map(Box::from);
@@ -82,14 +87,20 @@ impl Connections {
     }
 
     /// Records the end of a connection. The first time and the first reason count.
-    pub fn ended(&mut self, client: &str, connection: ConnectionRef, end: Option<End>, at_ms: u64) {
+    pub(crate) fn ended(
+        &mut self,
+        client: &str,
+        connection: ConnectionRef,
+        end: Option<End>,
+        at_ms: u64,
+    ) {
         self.update(client, connection, |record| {
             record.ended_ms.get_or_insert(at_ms);
             record.end = record.end.or(end);
         });
     }
 
-    pub fn of(&self, client: &str) -> Vec<Connection> {
+    pub(crate) fn of(&self, client: &str) -> Vec<Connection> {
         self.newer
             .get(client)
             .or_else(|| self.older.get(client))
@@ -149,7 +160,7 @@ fn size_bytes(client: &str, records: &[Connection]) -> usize {
 }
 
 /// Combines all nodes' records of one client, newest connection first.
-pub fn merge(records: impl IntoIterator<Item = Connection>) -> Vec<Connection> {
+pub(crate) fn merge(records: impl IntoIterator<Item = Connection>) -> Vec<Connection> {
     let mut merged: Vec<Connection> = Vec::new();
     for record in records {
         match merged

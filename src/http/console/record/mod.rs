@@ -4,19 +4,19 @@
 //! node that has one. A node that starts loads its loss counts and charts from files, and copies the
 //! samples of its peers.
 
-pub mod attention;
-pub mod busiest;
+pub(crate) mod attention;
+pub(crate) mod busiest;
 mod charts_file;
 mod checks;
-pub mod connections;
+pub(crate) mod connections;
 mod history_file;
-pub mod node;
+pub(crate) mod node;
 mod old_failovers;
 mod peers;
 mod persistence;
-pub mod samples;
-pub mod timeline;
-pub mod undelivered;
+pub(crate) mod samples;
+pub(crate) mod timeline;
+pub(crate) mod undelivered;
 mod watch;
 
 use std::borrow::Cow;
@@ -45,9 +45,9 @@ use history_file::HistoryFile;
 use samples::Samples;
 use timeline::Failover;
 use undelivered::{Loss, Undelivered};
-pub use watch::connections_by_node;
+pub(crate) use watch::connections_by_node;
 
-pub struct Recorder {
+pub(crate) struct Recorder {
     pub context: ServiceContext,
     pub samples: Mutex<Samples>,
     /// The failovers from before cluster version 9, oldest first.
@@ -78,7 +78,11 @@ struct Losses {
 }
 
 impl Recorder {
-    pub fn start(context: &ServiceContext, is_listening: bool, sources: Sources) -> Arc<Self> {
+    pub(crate) fn start(
+        context: &ServiceContext,
+        is_listening: bool,
+        sources: Sources,
+    ) -> Arc<Self> {
         let now = clock::now();
         let is_persistent = context.config().loaded.settings.persistence == PersistenceMode::File;
         let recorder = Arc::new(Self {

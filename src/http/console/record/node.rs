@@ -10,7 +10,7 @@ use super::Recorder;
 
 #[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase", default)]
-pub struct NodeDetails {
+pub(crate) struct NodeDetails {
     listeners: Vec<NodeListener>,
     /// Whether the node checks the logins of MQTT clients.
     checks_logins: bool,
@@ -33,7 +33,7 @@ struct NodeListener {
 }
 
 impl Recorder {
-    pub fn own_details(&self) -> NodeDetails {
+    pub(crate) fn own_details(&self) -> NodeDetails {
         let config = self.context.config();
         let bound = self.sources.health.mqtt().listeners;
         let describe = |listener: &ListenerSettings| {

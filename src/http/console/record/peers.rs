@@ -65,7 +65,7 @@ struct Records {
 }
 
 /// The merged records, and the names of the live nodes that did not answer.
-pub type Gathered<T> = (Vec<T>, Vec<String>);
+pub(crate) type Gathered<T> = (Vec<T>, Vec<String>);
 
 pub(super) fn serve(recorder: &Arc<Recorder>) {
     let node = recorder.context.node();
@@ -106,7 +106,7 @@ pub(super) fn serve(recorder: &Arc<Recorder>) {
 
 impl Recorder {
     /// A client's recent connections, newest first.
-    pub async fn connections(&self, client: &str) -> Gathered<Connection> {
+    pub(crate) async fn connections(&self, client: &str) -> Gathered<Connection> {
         let (all, missing) = self
             .gather(&Request::Connections {
                 client: client.to_owned(),
@@ -119,7 +119,7 @@ impl Recorder {
     }
 
     /// Dead members count as missing too, because only they have their local counts.
-    pub async fn undelivered(&self) -> Gathered<UndeliveredReason> {
+    pub(crate) async fn undelivered(&self) -> Gathered<UndeliveredReason> {
         let (all, mut missing) = self.gather(&Request::Undelivered).await;
         let node = self.context.node();
         let members = node
@@ -144,7 +144,7 @@ impl Recorder {
         )
     }
 
-    pub async fn busiest(&self) -> Busiest {
+    pub(crate) async fn busiest(&self) -> Busiest {
         let (all, missing) = self.gather(&Request::Busiest).await;
         Busiest::merge(
             &all.into_iter()
@@ -154,7 +154,7 @@ impl Recorder {
         )
     }
 
-    pub async fn details(&self, node: NodeId) -> Option<NodeDetails> {
+    pub(crate) async fn details(&self, node: NodeId) -> Option<NodeDetails> {
         if node == self.context.node().id() {
             Some(self.own_details())
         } else {

@@ -11,7 +11,7 @@ use utoipa::ToSchema;
 use troupemq_core::replica::NodeId;
 
 /// The length of the history.
-pub const SECONDS_MAX: u32 = 7 * 24 * HOUR_SECONDS;
+pub(crate) const SECONDS_MAX: u32 = 7 * 24 * HOUR_SECONDS;
 /// The last hour has one sample a second.
 const HOUR_SECONDS: u32 = 3_600;
 const WEEK_STEP_SECONDS: u32 = 300;
@@ -35,10 +35,10 @@ pub struct Rates {
 }
 
 /// Running totals, in the order of the fields of [`Rates`].
-pub type Counters = [u64; 7];
+pub(crate) type Counters = [u64; 7];
 
 impl Rates {
-    pub fn between(before: Counters, after: Counters, elapsed_ms: u64) -> Self {
+    pub(crate) fn between(before: Counters, after: Counters, elapsed_ms: u64) -> Self {
         let rate = |index: usize| per_second(before[index], after[index], elapsed_ms);
         Self {
             messages_in: rate(0),
@@ -73,7 +73,7 @@ pub struct ConnectRates {
 
 impl ConnectRates {
     /// The totals are in the order of the fields.
-    pub fn between(before: [u64; 2], after: [u64; 2], elapsed_ms: u64) -> Self {
+    pub(crate) fn between(before: [u64; 2], after: [u64; 2], elapsed_ms: u64) -> Self {
         Self {
             accepted: per_second(before[0], after[0], elapsed_ms),
             refused: per_second(before[1], after[1], elapsed_ms),
@@ -115,7 +115,7 @@ pub struct Reading {
 
 /// The cluster in one second.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Sample {
+pub(crate) struct Sample {
     pub at_ms: u64,
     pub rates: Rates,
     #[serde(default, skip_serializing_if = "ConnectRates::is_zero")]
@@ -128,7 +128,7 @@ pub struct Sample {
 /// The sums of the samples of a period. Its JSON is a data format.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Step {
+pub(crate) struct Step {
     at_ms: u64,
     samples: u32,
     rates: Rates,
@@ -188,7 +188,7 @@ impl Step {
 /// Chart data in columns of equal length, oldest value first. Rates are per second.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct Series {
+pub(crate) struct Series {
     /// Each value is the mean over this many seconds.
     pub step_seconds: u32,
     /// The start of each step, in seconds since the Unix epoch. Steps without samples are left out.
@@ -210,7 +210,7 @@ pub struct Series {
 }
 
 #[derive(Debug, Default)]
-pub struct Samples {
+pub(crate) struct Samples {
     history: VecDeque<Sample>,
     /// By the start of each step.
     week: BTreeMap<u64, Step>,
@@ -219,7 +219,7 @@ pub struct Samples {
 }
 
 impl Samples {
-    pub fn set_reading(
+    pub(crate) fn set_reading(
         &mut self,
         node: NodeId,
         reading: Reading,
@@ -229,7 +229,7 @@ impl Samples {
         self.readings.insert(node, (reading, connects, now_ms));
     }
 
-    pub fn reading(&self, node: NodeId, now_ms: u64) -> Option<&Reading> {
+    pub(crate) fn reading(&self, node: NodeId, now_ms: u64) -> Option<&Reading> {
         self.readings
             .get(&node)
             .filter(|(.., at_ms)| now_ms < at_ms + FRESH_MS)
@@ -237,7 +237,7 @@ impl Samples {
     }
 
     /// The sum of all nodes' connect rates.
-    pub fn connects(&self, now_ms: u64) -> ConnectRates {
+    pub(crate) fn connects(&self, now_ms: u64) -> ConnectRates {
         let mut sum = ConnectRates::default();
         for (node, (_, connects, _)) in &self.readings {
             if self.reading(*node, now_ms).is_some() {
@@ -248,7 +248,7 @@ impl Samples {
     }
 
     /// The sums of all nodes' rates and of the messages in their in-memory queues.
-    pub fn sums(&self, now_ms: u64) -> (Rates, u64) {
+    pub(crate) fn sums(&self, now_ms: u64) -> (Rates, u64) {
         let mut rates = Rates::default();
         let mut queued = 0;
         for reading in self
@@ -263,7 +263,12 @@ impl Samples {
     }
 
     /// Adds a sample. `connections` names every member.
-    pub fn take(&mut self, connections: Vec<(NodeId, Option<u64>)>, stored: u64, now_ms: u64) {
+    pub(crate) fn take(
+        &mut self,
+        connections: Vec<(NodeId, Option<u64>)>,
+        stored: u64,
+        now_ms: u64,
+    ) {
         self.readings
             .retain(|node, _| connections.iter().any(|(member, _)| member == node));
         // The wall clock may have been set back.
@@ -301,12 +306,12 @@ impl Samples {
     }
 
     /// Oldest first.
-    pub fn week(&self) -> Vec<Step> {
+    pub(crate) fn week(&self) -> Vec<Step> {
         self.week.values().cloned().collect()
     }
 
     /// Takes over the steps of which a file or another node has more samples.
-    pub fn adopt_week(&mut self, steps: Vec<Step>) {
+    pub(crate) fn adopt_week(&mut self, steps: Vec<Step>) {
         for step in steps {
             if step.samples > self.week.get(&step.at_ms).map_or(0, |own| own.samples) {
                 self.week.insert(step.at_ms, step);
@@ -320,12 +325,12 @@ impl Samples {
         recent.any(|sample| sample.rates.messages_in + sample.rates.messages_out > 0.0)
     }
 
-    pub fn history(&self) -> &VecDeque<Sample> {
+    pub(crate) fn history(&self) -> &VecDeque<Sample> {
         &self.history
     }
 
     /// Takes over another node's samples from before this node's first one.
-    pub fn adopt(&mut self, samples: Vec<Sample>) {
+    pub(crate) fn adopt(&mut self, samples: Vec<Sample>) {
         for sample in samples.into_iter().rev() {
             if self.history.len() < HOUR_SECONDS as usize
                 && self
@@ -338,7 +343,12 @@ impl Samples {
         }
     }
 
-    pub fn series(&self, seconds: u32, names: &BTreeMap<NodeId, String>, now_ms: u64) -> Series {
+    pub(crate) fn series(
+        &self,
+        seconds: u32,
+        names: &BTreeMap<NodeId, String>,
+        now_ms: u64,
+    ) -> Series {
         let unit = if seconds > HOUR_SECONDS {
             WEEK_STEP_SECONDS
         } else {

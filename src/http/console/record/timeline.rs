@@ -13,7 +13,7 @@ use utoipa::ToSchema;
 use super::{Recorder, Timestamp};
 
 /// The most failovers that are listed.
-pub const FAILOVERS_MAX: usize = 100;
+pub(crate) const FAILOVERS_MAX: usize = 100;
 
 /// A failover and its outcome. An entry from before cluster version 9, or from a node
 /// without a majority, has no `id` and no outcome.
@@ -127,7 +127,7 @@ impl Failover {
     }
 
     /// Whether a connection of the node that ended at `at_ms` was ended by this failover.
-    pub fn ended_connection(&self, incarnation: Incarnation, at_ms: u64) -> bool {
+    pub(crate) fn ended_connection(&self, incarnation: Incarnation, at_ms: u64) -> bool {
         let in_time = at_ms <= self.end_ms() || self.declared_dead_at.is_some();
         incarnation == self.incarnation && self.started_at.0 <= at_ms + EARLY_MS && in_time
     }
@@ -187,13 +187,13 @@ impl From<Failover> for TimelineEntry {
 
 impl Recorder {
     /// The timeline, newest first.
-    pub fn timeline(&self) -> Vec<TimelineEntry> {
+    pub(crate) fn timeline(&self) -> Vec<TimelineEntry> {
         self.timeline_with(|seen| seen.majority_lost)
     }
 
     /// The failovers that may have ended a connection, newest first. A client can move before its
     /// node is declared dead, so they include the peers that are only out of reach.
-    pub fn possible_failovers(&self) -> Vec<Failover> {
+    pub(crate) fn possible_failovers(&self) -> Vec<Failover> {
         let entries = self.timeline_with(|_| true).into_iter();
         entries.map(|entry| entry.failover).collect()
     }

@@ -14,7 +14,7 @@ use troupemq_mqtt::{Message, QoS};
 use troupemq_server::actor::findings::{Findings, Incident, Kind};
 use troupemq_server::addon::is_broker_event;
 
-pub const EXAMPLES_MAX: usize = 20;
+pub(crate) const EXAMPLES_MAX: usize = 20;
 /// An example keeps this much of its payload, and of each name.
 const EXCERPT_BYTES_MAX: usize = 256;
 
@@ -72,14 +72,14 @@ struct Tally {
 }
 
 #[derive(Debug, Default)]
-pub struct Undelivered {
+pub(crate) struct Undelivered {
     tallies: BTreeMap<(UndeliveredKind, &'static str), Tally>,
     /// The counts of this node's earlier runs.
     restored: Vec<UndeliveredReason>,
 }
 
 /// One message that was not delivered, or those that a queue lost at once.
-pub struct Loss<'a> {
+pub(crate) struct Loss<'a> {
     kind: UndeliveredKind,
     reason: &'static str,
     count: u64,
@@ -93,7 +93,7 @@ pub struct Loss<'a> {
 }
 
 impl<'a> Loss<'a> {
-    pub fn of_signal(signal: &'a Signal) -> Option<Self> {
+    pub(crate) fn of_signal(signal: &'a Signal) -> Option<Self> {
         match signal {
             Signal::Lifecycle(_) => None,
             Signal::Dropped(dropped) => Some(Self::dropped(dropped)),
@@ -111,7 +111,7 @@ impl<'a> Loss<'a> {
         }
     }
 
-    pub fn of_event(event: &'a OutboxEvent) -> Option<Self> {
+    pub(crate) fn of_event(event: &'a OutboxEvent) -> Option<Self> {
         match event {
             OutboxEvent::Dropped(dropped) => Some(Self::dropped(dropped)),
             OutboxEvent::Expired(expired) => Some(Self::expired(expired, true)),
@@ -193,7 +193,7 @@ impl<'a> Loss<'a> {
     }
 
     /// Adds the loss to the findings of the client that missed the message, if it was a client.
-    pub fn note_in(&self, findings: &Findings, is_replicated: bool) {
+    pub(crate) fn note_in(&self, findings: &Findings, is_replicated: bool) {
         if let Some(Receiver::Client(client) | Receiver::SharedSubscriptionMember { client, .. }) =
             self.receiver
         {
@@ -213,7 +213,7 @@ impl<'a> Loss<'a> {
 
     /// Adds the loss to the numbers of dropped, expired and dead messages. An add-on event without
     /// a subscriber does not count, because no client's message was lost.
-    pub fn count_in(&self, totals: &mut [u64; 3]) {
+    pub(crate) fn count_in(&self, totals: &mut [u64; 3]) {
         totals[self.kind as usize] += if self.reason == UNHEARD_EVENT {
             0
         } else {
@@ -223,7 +223,7 @@ impl<'a> Loss<'a> {
 }
 
 impl Undelivered {
-    pub fn record(&mut self, loss: &Loss<'_>) {
+    pub(crate) fn record(&mut self, loss: &Loss<'_>) {
         let &Loss {
             kind,
             reason,
@@ -243,16 +243,16 @@ impl Undelivered {
         }
     }
 
-    pub fn restore(&mut self, counts: Vec<UndeliveredReason>) {
+    pub(crate) fn restore(&mut self, counts: Vec<UndeliveredReason>) {
         self.restored = counts;
     }
 
-    pub fn reasons(&self) -> Vec<UndeliveredReason> {
+    pub(crate) fn reasons(&self) -> Vec<UndeliveredReason> {
         self.with_examples(EXAMPLES_MAX)
     }
 
     /// The reasons without their examples.
-    pub fn counts(&self) -> Vec<UndeliveredReason> {
+    pub(crate) fn counts(&self) -> Vec<UndeliveredReason> {
         self.with_examples(0)
     }
 
@@ -340,7 +340,7 @@ fn example(
 /// Combines the records of all nodes. Each `local` loss is known to one node. All nodes see the
 /// losses of `replicated` queues, so only the node that has seen the most of them counts. A node
 /// misses those of its own downtime.
-pub fn merge(
+pub(crate) fn merge(
     local: Vec<UndeliveredReason>,
     mut replicated: Vec<UndeliveredReason>,
 ) -> Vec<UndeliveredReason> {

@@ -70,7 +70,7 @@ async fn sample(recorder: &Recorder, cluster: &Cluster) {
 
 /// The MQTT connections of each member, according to the local replicas. They are unknown for a
 /// member without a link: the replicas keep its connections until a majority declares it dead.
-pub fn connections_by_node(
+pub(crate) fn connections_by_node(
     cluster: &Cluster,
     members: &[MemberStatus],
 ) -> Vec<(NodeId, Option<u64>)> {

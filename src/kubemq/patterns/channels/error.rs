@@ -120,12 +120,12 @@ impl ChannelError {
         }
     }
 
-    pub fn is_transient(&self) -> bool {
+    pub(crate) fn is_transient(&self) -> bool {
         self.kind() == ErrorKind::Unavailable
     }
 
     /// The code for a PUBACK.
-    pub fn reason_code(&self) -> ReasonCode {
+    pub(crate) fn reason_code(&self) -> ReasonCode {
         if self.kind() == ErrorKind::LimitReached {
             ReasonCode::QuotaExceeded
         } else {

@@ -3,7 +3,7 @@
 use troupemq_core::replica::channel::{Capacity, LEASE_MESSAGES_MAX, Retention};
 
 /// No setting raises the size of a message beyond this, because a message is one record.
-pub const MESSAGE_BYTES_CEILING: usize = 16 * 1024 * 1024;
+pub(crate) const MESSAGE_BYTES_CEILING: usize = 16 * 1024 * 1024;
 
 /// The limits that a node applies to the operations that it receives. The defaults are KubeMQ's,
 /// where it has one.

@@ -27,8 +27,9 @@ use troupemq_server::actor::context::ServerContext;
 
 pub(super) use admission::Waiting;
 pub use error::{ChannelError, ErrorKind};
-pub use limits::{ChannelLimits, MESSAGE_BYTES_CEILING};
-pub use name::NAME_BYTES_MAX;
+pub use limits::ChannelLimits;
+pub(crate) use limits::MESSAGE_BYTES_CEILING;
+pub(crate) use name::NAME_BYTES_MAX;
 pub use registry::ChannelInfo;
 
 use super::queue::{self, Gates, Queues};
@@ -84,7 +85,7 @@ impl Channels {
         Store::new(self.clone())
     }
 
-    pub fn limits(&self) -> &ChannelLimits {
+    pub(crate) fn limits(&self) -> &ChannelLimits {
         &self.0.limits
     }
 
@@ -110,7 +111,7 @@ impl Channels {
 
     /// Resolves when the incarnation that this node has at the call ends. Its transactions are then
     /// void, and other receivers get their messages.
-    pub fn incarnation_ended(&self) -> impl Future<Output = ()> + Send + use<> {
+    pub(crate) fn incarnation_ended(&self) -> impl Future<Output = ()> + Send + use<> {
         let node = Arc::clone(&self.0.node);
         let incarnation = node.cluster().map(Cluster::incarnation);
         async move {

@@ -5,7 +5,7 @@ use troupemq_core::replica::channel::{ChannelKey, Pattern};
 use super::{ChannelError, Result};
 
 /// The longest name of a channel or group.
-pub const NAME_BYTES_MAX: usize = 1024;
+pub(crate) const NAME_BYTES_MAX: usize = 1024;
 
 /// Checks a name, in KubeMQ's order.
 pub(in crate::patterns) fn check(pattern: Pattern, name: &str) -> Result<()> {

@@ -79,7 +79,7 @@ impl Channels {
     }
 
     /// The channels whose names contain `search`, or match it with `*` and `>`, ordered by name.
-    pub async fn list(&self, pattern: Pattern, search: &str) -> Result<Vec<ChannelInfo>> {
+    pub(crate) async fn list(&self, pattern: Pattern, search: &str) -> Result<Vec<ChannelInfo>> {
         self.list_page(pattern, search, None, usize::MAX).await
     }
 
@@ -145,7 +145,7 @@ impl Channels {
     /// Adds to the statistics of an events, commands or queries channel, which is registered at its
     /// first use. Other nodes see this within a second. Beyond the limit on channels or the memory
     /// mark, a new channel works but is not listed.
-    pub fn count(&self, pattern: Pattern, channel: &str, traffic: Traffic) {
+    pub(crate) fn count(&self, pattern: Pattern, channel: &str, traffic: Traffic) {
         let mut counted = self.0.traffic[pattern as usize].lock();
         if let Some(total) = counted.get_mut(channel) {
             total.add(traffic);

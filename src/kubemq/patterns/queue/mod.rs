@@ -109,7 +109,7 @@ impl Queues {
 
     /// Returns the first waiting messages without changing the queue. If there are none, it waits
     /// up to `wait` for one. The first message may exceed `bytes_max`.
-    pub async fn peek(
+    pub(crate) async fn peek(
         &self,
         channel: &str,
         messages_max: u32,

@@ -2,7 +2,6 @@
 
 use std::fmt;
 use std::str::FromStr;
-use std::time::Duration;
 
 use troupemq_cluster::random::random;
 use troupemq_core::replica::ShardId;
@@ -123,12 +122,12 @@ impl Transaction {
         self.is_delivered = true;
     }
 
-    pub fn id(&self) -> TransactionId {
+    pub(crate) fn id(&self) -> TransactionId {
         self.id
     }
 
     /// Whether it still holds messages, according to the local replica.
-    pub fn is_open(&self) -> bool {
+    pub(crate) fn is_open(&self) -> bool {
         let TransactionId {
             shard,
             channel,
@@ -183,7 +182,7 @@ impl Drop for Transaction {
 impl Queues {
     /// Settles the listed messages of a transaction, or all that are open. If one is not open, none
     /// is settled. It submits at the call, and resolves to the number of messages that stay open.
-    pub fn settle(
+    pub(crate) fn settle(
         &self,
         id: &TransactionId,
         client_id: &str,
@@ -217,27 +216,12 @@ impl Queues {
         async move { open_count(submitted?.await) }
     }
 
-    /// Makes the open messages return to the queue after `visibility` from now.
-    pub async fn set_visibility(
+    /// The sequences that are open after all earlier settlements.
+    pub(crate) async fn open_sequences(
         &self,
         id: &TransactionId,
         client_id: &str,
-        visibility: Duration,
-    ) -> Result<()> {
-        self.check_shard(id)?;
-        let owner = id.owner(client_id);
-        let visibility_ms = self.visibility_ms(visibility)?;
-        let command = ChannelCommand::Extend {
-            channel: id.channel,
-            lease: id.lease,
-            owner,
-            visibility_ms,
-        };
-        open_count(self.channels.submit(id.shard, command, None).await).map(drop)
-    }
-
-    /// The sequences that are open after all earlier settlements.
-    pub async fn open_sequences(&self, id: &TransactionId, client_id: &str) -> Result<Vec<u64>> {
+    ) -> Result<Vec<u64>> {
         self.check_shard(id)?;
         self.channels.sync(id.shard).await?;
         let owner = id.owner(client_id);

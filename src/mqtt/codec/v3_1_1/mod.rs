@@ -5,7 +5,7 @@ mod return_code;
 
 use bytes::Bytes;
 
-pub use return_code::v3_return_code;
+pub(crate) use return_code::v3_return_code;
 
 use super::DecodeError;
 use super::fixed_header as ty;

@@ -12,7 +12,7 @@ pub(super) const NOT_AUTHORIZED: u8 = 5;
 
 /// The return code that an MQTT 3 CONNACK carries; `None` where the server closes without a
 /// CONNACK.
-pub fn v3_return_code(code: ReasonCode) -> Option<u8> {
+pub(crate) fn v3_return_code(code: ReasonCode) -> Option<u8> {
     match code {
         ReasonCode::UnsupportedProtocolVersion => Some(UNACCEPTABLE_PROTOCOL_VERSION),
         ReasonCode::ClientIdentifierNotValid => Some(IDENTIFIER_REJECTED),

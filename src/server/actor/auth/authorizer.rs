@@ -167,7 +167,7 @@ impl Authorizer {
     /// Makes the selected connections of this node discard their answers, ask about their
     /// subscriptions again and remove the denied ones. It resolves when they have. They continue if
     /// the future is dropped.
-    pub async fn withdraw(&self, selector: &Selector) -> Withdrawal {
+    pub(crate) async fn withdraw(&self, selector: &Selector) -> Withdrawal {
         self.generation.fetch_add(1, Ordering::SeqCst);
         let selected: Vec<_> = self
             .watched
@@ -190,7 +190,7 @@ impl Authorizer {
     }
 
     /// The number of withdrawals on this node so far.
-    pub fn generation(&self) -> u64 {
+    pub(crate) fn generation(&self) -> u64 {
         self.generation.load(Ordering::SeqCst)
     }
 

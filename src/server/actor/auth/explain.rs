@@ -9,22 +9,23 @@ use crate::auth::built_in::{UserRecord, hashes};
 use crate::session::authorization;
 
 /// The explanations of a refusal that name a user.
-pub const WRONG_PASSWORD: &str = "wrong password";
-pub const UNKNOWN_USER: &str = "unknown user";
-pub const DISABLED_USER: &str = "disabled user";
-pub const NO_VERIFIER: &str = "no hash for this SCRAM mechanism is stored";
-pub const WRONG_PASSWORD_OR_USER: &str = "wrong password or unknown user";
+pub(crate) const WRONG_PASSWORD: &str = "wrong password";
+pub(crate) const UNKNOWN_USER: &str = "unknown user";
+pub(crate) const DISABLED_USER: &str = "disabled user";
+pub(crate) const NO_VERIFIER: &str = "no hash for this SCRAM mechanism is stored";
+pub(crate) const WRONG_PASSWORD_OR_USER: &str = "wrong password or unknown user";
 
 /// The reasons for a refusal after the credentials were accepted.
-pub const WILL_NOT_AUTHORIZED: &str = "the will may not be published";
-pub const WILL_DENIED_BY_SERVICE: &str = authorization::WILL_DENIED;
-pub const AUTHORIZATION_UNAVAILABLE: &str = authorization::UNAVAILABLE;
-pub const MOUNT_POINT_FULL: &str = "the mount point has reached max-connections-per-mount-point";
-pub const NO_MOUNT_POINT: &str =
+pub(crate) const WILL_NOT_AUTHORIZED: &str = "the will may not be published";
+pub(crate) const WILL_DENIED_BY_SERVICE: &str = authorization::WILL_DENIED;
+pub(crate) const AUTHORIZATION_UNAVAILABLE: &str = authorization::UNAVAILABLE;
+pub(crate) const MOUNT_POINT_FULL: &str =
+    "the mount point has reached max-connections-per-mount-point";
+pub(crate) const NO_MOUNT_POINT: &str =
     "the login names a tenant, but this listener has no mount point for it";
-pub const NO_MOUNT_POINT_ON_NODE: &str =
+pub(crate) const NO_MOUNT_POINT_ON_NODE: &str =
     "the login names a tenant, but only other nodes have a mount point for it";
-pub const PREFIX_REQUIRED: &str =
+pub(crate) const PREFIX_REQUIRED: &str =
     "the login gets no prefix, and its user is not in users-without-prefix";
 pub(crate) const PREFIX_REQUIRED_BY_PEER: &str =
     "the login gets no prefix, and its user is not in the users-without-prefix of another node";

@@ -84,7 +84,7 @@ const NONCE_LEN: usize = 18;
 static FAILED: RateLimited = RateLimited::new(Duration::from_secs(5));
 
 /// The result of an authentication step, available now or later.
-pub enum Reply {
+pub(crate) enum Reply {
     Now(Outcome),
     Later(Pin<Box<dyn Future<Output = Outcome>>>),
 }
@@ -112,13 +112,13 @@ impl Step {
 }
 
 /// A verdict, and the exchange state if authentication continues.
-pub struct Outcome {
+pub(crate) struct Outcome {
     pub verdict: Verdict,
     pub exchange: Option<Exchange>,
 }
 
 /// One authentication in progress.
-pub struct Login {
+pub(crate) struct Login {
     service: Arc<AuthService>,
     exchange: Option<Exchange>,
     subject: Subject,
@@ -184,7 +184,8 @@ pub struct AuthService {
 }
 
 impl AuthService {
-    pub fn new(chain: Chain, metrics: Arc<Metrics>) -> std::io::Result<Self> {
+    #[cfg(test)]
+    pub(crate) fn new(chain: Chain, metrics: Arc<Metrics>) -> std::io::Result<Self> {
         Self::with_threads(chain, metrics, usize::MAX)
     }
 
@@ -383,7 +384,7 @@ impl AuthService {
 
     /// Makes the callers that are not MQTT connections check their credentials and permissions
     /// again.
-    pub fn notify_callers(&self) {
+    pub(crate) fn notify_callers(&self) {
         self.reloads.send_modify(|reloads| *reloads += 1);
     }
 
@@ -453,7 +454,11 @@ impl AuthService {
     }
 
     /// Starts an authentication. Returns `None` if too many are in progress.
-    pub fn open(self: &Arc<Self>, request: &Request, address: Option<IpAddr>) -> Option<Login> {
+    pub(crate) fn open(
+        self: &Arc<Self>,
+        request: &Request,
+        address: Option<IpAddr>,
+    ) -> Option<Login> {
         if self.in_progress.fetch_add(1, Ordering::Relaxed) >= IN_PROGRESS_MAX {
             self.in_progress.fetch_sub(1, Ordering::Relaxed);
             self.metrics.own.login_failed(LoginFailure::Busy);
@@ -565,7 +570,7 @@ impl Login {
     }
 
     /// Starts to authenticate a CONNECT or a re-authentication.
-    pub fn begin(&mut self, request: Request) -> Reply {
+    pub(crate) fn begin(&mut self, request: Request) -> Reply {
         self.first_step(request).into_reply()
     }
 
@@ -590,7 +595,7 @@ impl Login {
     }
 
     /// Continues with the client's next step.
-    pub fn further(&mut self, data: Option<&Bytes>) -> Reply {
+    pub(crate) fn further(&mut self, data: Option<&Bytes>) -> Reply {
         let claim = self.exchange.as_ref().and_then(Exchange::claim);
         if let Some((mechanism, user)) =
             claim.filter(|(_, user)| self.service.may_log_user_name(user))
@@ -608,12 +613,12 @@ impl Login {
     }
 
     /// Stores the exchange state for the client's next step.
-    pub fn keep(&mut self, exchange: Exchange) {
+    pub(crate) fn keep(&mut self, exchange: Exchange) {
         self.exchange = Some(exchange);
     }
 
     /// Records that the authentication timed out. It failed only if it was the client's turn.
-    pub fn timed_out(&self) {
+    pub(crate) fn timed_out(&self) {
         let refused = match self.exchange {
             None => Refused::of(Refusal::BUSY).counted_as(LoginFailure::Busy),
             Some(_) => Refused::new(RefusalCause::LoginTimeout, "authentication took too long")
@@ -622,16 +627,16 @@ impl Login {
         self.service.record(&self.subject, refused);
     }
 
-    pub fn client_id(&self) -> &bytestring::ByteString {
+    pub(crate) fn client_id(&self) -> &bytestring::ByteString {
         &self.subject.client_id
     }
 
     /// The claimed user name, if it is safe to log.
-    pub fn user_name(&self) -> Option<&bytestring::ByteString> {
+    pub(crate) fn user_name(&self) -> Option<&bytestring::ByteString> {
         self.subject.user_name.as_ref()
     }
 
-    pub fn ip(&self) -> Option<&str> {
+    pub(crate) fn ip(&self) -> Option<&str> {
         self.subject.address.as_deref()
     }
 }
@@ -773,7 +778,12 @@ impl Drop for Permit {
 }
 
 /// Logs a refusal without credentials, at most once in five seconds.
-pub fn log_refusal(address: Option<&str>, client_id: &str, user_name: Option<&str>, reason: &str) {
+pub(crate) fn log_refusal(
+    address: Option<&str>,
+    client_id: &str,
+    user_name: Option<&str>,
+    reason: &str,
+) {
     let client_id = loggable_id(client_id);
     let user_name = user_name.map(short);
     crate::warn_limited!(

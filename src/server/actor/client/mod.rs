@@ -62,17 +62,9 @@ use crate::auth::Principal;
 use crate::replica::ConnectionRef;
 use crate::session::{Effect, LazyBox, Machine, Now};
 
-pub use crate::actor::mailbox::messages::{ClientItem, Identity};
+pub(crate) use crate::actor::mailbox::messages::{ClientItem, Identity};
 pub use connect::takeover;
 pub use subscribe::retained;
-
-/// Deregisters connections from their shard, even after the client actor is gone.
-pub mod deregister {
-    pub use crate::actor::client::close::deregister::propose;
-    pub use crate::actor::client::connect::registering::{
-        NotRegistered, PendingRegistration, Registering,
-    };
-}
 
 /// The actor of one connection. Rarely used state is boxed lazily, because a few more bytes would
 /// move its task into the allocator's next size class (see the test below).
@@ -131,7 +123,7 @@ impl Client {
 
     /// Like `start_for`, for a listener with KubeMQ's topic grammar. It closes the connection if
     /// the node has no [`Patterns`](crate::actor::mailbox::patterns::Patterns).
-    pub fn start_with_kubemq_grammar(
+    pub(crate) fn start_with_kubemq_grammar(
         local: Rc<Local>,
         transport: Box<dyn Transport>,
         accepted: Accepted,

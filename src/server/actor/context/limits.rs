@@ -95,20 +95,20 @@ impl ServerContext {
     }
 
     /// Whether so much work waits for the hubs or the add-ons that reads must pause.
-    pub fn is_backpressured(&self) -> bool {
+    pub(crate) fn is_backpressured(&self) -> bool {
         self.limits.hub_pressure.is_any()
             || self.limits.memory.hub_inboxes.is_exceeded()
             || self.signals.is_backpressured()
     }
 
     /// Whether reads from registered clients are paused.
-    pub fn pauses_clients(&self) -> bool {
+    pub(crate) fn pauses_clients(&self) -> bool {
         self.is_backpressured() || self.is_stale() || self.is_behind_with_events()
     }
 
     /// Whether reads from unregistered connections are paused. A stale node that accepts no clients
     /// still reads them, in order to refuse them.
-    pub fn pauses_new_connections(&self) -> bool {
+    pub(crate) fn pauses_new_connections(&self) -> bool {
         self.is_backpressured()
             || self.is_behind_with_events()
             || (self.is_stale() && self.cluster().is_some_and(Cluster::accepts_clients))

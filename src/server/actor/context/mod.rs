@@ -345,7 +345,7 @@ impl ServerContext {
         self.hubs.get().map_or(&[], Vec::as_slice)
     }
 
-    pub fn outbox_consumers(&self) -> &[ConsumerMailbox] {
+    pub(crate) fn outbox_consumers(&self) -> &[ConsumerMailbox] {
         self.outbox_consumers.get().map_or(&[], Vec::as_slice)
     }
 
@@ -358,7 +358,7 @@ impl ServerContext {
     /// Without a subscriber to `$` topics, the lifecycle events bypass the outboxes, which saves
     /// much of the cost of a connect storm. This is safe because a SUBACK waits until every node
     /// has applied the subscription (`cluster::visibility`).
-    pub fn skip_unneeded_outbox(&self, command: Command) -> Command {
+    pub(crate) fn skip_unneeded_outbox(&self, command: Command) -> Command {
         if !self.routing.has_dollar_filters() && self.knows_subscriptions() {
             Command::Unheard(Box::new(command))
         } else {
@@ -368,7 +368,7 @@ impl ServerContext {
 
     /// Whether the routing table holds every acknowledged subscription, so that no match means no
     /// subscriber.
-    pub fn knows_subscriptions(&self) -> bool {
+    pub(crate) fn knows_subscriptions(&self) -> bool {
         self.cluster()
             .is_some_and(|cluster| !cluster.is_stale() && cluster.has_caught_up())
     }
@@ -407,7 +407,7 @@ impl ServerContext {
     }
 
     /// The reference for a connection number of this node.
-    pub fn connection_ref(&self, connection: u64) -> ConnectionRef {
+    pub(crate) fn connection_ref(&self, connection: u64) -> ConnectionRef {
         let (node, incarnation) = self
             .cluster()
             .map_or((0, 0), |c| (c.node(), c.incarnation()));
@@ -445,7 +445,7 @@ impl ServerContext {
     }
 
     /// The hub of a connection of this node.
-    pub fn hub_of(&self, connection: u64) -> Option<&HubMailbox> {
+    pub(crate) fn hub_of(&self, connection: u64) -> Option<&HubMailbox> {
         self.hubs().get(ConnectionRef::arbiter_of(connection))
     }
 
@@ -463,14 +463,14 @@ impl ServerContext {
     }
 
     /// The arbiter with this index, modulo the number of arbiters.
-    pub fn arbiter(&self, number: usize) -> Option<ArbiterHandle> {
+    pub(crate) fn arbiter(&self, number: usize) -> Option<ArbiterHandle> {
         let arbiters = self.arbiters.get()?;
         arbiters.get(number % arbiters.len().max(1)).cloned()
     }
 
     /// Whether client input must wait because this node may have missed acknowledged changes: it
     /// was suspended, is partitioned, or is behind.
-    pub fn is_stale(&self) -> bool {
+    pub(crate) fn is_stale(&self) -> bool {
         self.cluster().is_some_and(Cluster::is_stale)
     }
 }

@@ -127,7 +127,7 @@ impl Observers {
 
     /// Reports the connection that an event registers or releases. Call it before the event changes
     /// `routing`, because `SessionRemoved` does not name its connection.
-    pub fn before_event(&self, event: &Event, routing: &Table) {
+    pub(crate) fn before_event(&self, event: &Event, routing: &Table) {
         self.each(|observer| match event {
             Event::Connected {
                 facts,

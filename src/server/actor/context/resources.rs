@@ -135,27 +135,27 @@ impl Resources {
     }
 
     /// The share of all in-memory queues together.
-    pub fn memory_queues_bytes(&self) -> usize {
+    pub(crate) fn memory_queues_bytes(&self) -> usize {
         self.share(Share::Queues)
     }
 
     /// The share of clients' messages that are not stored yet.
-    pub fn storing_bytes(&self) -> usize {
+    pub(crate) fn storing_bytes(&self) -> usize {
         self.share(Share::Storing)
     }
 
     /// The share of messages in signals that wait for the add-ons.
-    pub fn signals_bytes(&self) -> usize {
+    pub(crate) fn signals_bytes(&self) -> usize {
         self.share(Share::Signals)
     }
 
     /// The share of messages in the hubs' inboxes.
-    pub fn hub_inboxes_bytes(&self) -> usize {
+    pub(crate) fn hub_inboxes_bytes(&self) -> usize {
         self.share(Share::HubInboxes)
     }
 
     /// The share of packets that are partly received.
-    pub fn incomplete_packets_bytes(&self) -> usize {
+    pub(crate) fn incomplete_packets_bytes(&self) -> usize {
         self.share(Share::IncompletePackets)
     }
 

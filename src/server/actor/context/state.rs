@@ -42,24 +42,24 @@ impl Groups {
         (xxhash_rust::xxh3::xxh3_64_with_seed(group.full().as_bytes(), 1) >> 32) as usize
     }
 
-    pub fn get(&self, group: &GroupId) -> Option<GroupMailbox> {
+    pub(crate) fn get(&self, group: &GroupId) -> Option<GroupMailbox> {
         self.actors.lock().get(group).cloned()
     }
 
-    pub fn remove(&self, group: &GroupId) {
+    pub(crate) fn remove(&self, group: &GroupId) {
         self.returning.lock().remove(group);
         if let Some(mailbox) = self.actors.lock().remove(group) {
             mailbox.post(GroupItem::Stop);
         }
     }
 
-    pub fn notify_all(&self) {
+    pub(crate) fn notify_all(&self) {
         for mailbox in self.actors.lock().values() {
             mailbox.post(GroupItem::Look);
         }
     }
 
-    pub fn notify(&self, groups: &[GroupId]) {
+    pub(crate) fn notify(&self, groups: &[GroupId]) {
         for group in groups {
             if let Some(mailbox) = self.get(group) {
                 mailbox.post(GroupItem::Look);
@@ -68,7 +68,7 @@ impl Groups {
     }
 
     /// A client's shared subscriptions. Empty if this node runs no dispatchers.
-    pub fn of_client(&self, node: &ServerContext, client: &ByteString) -> Vec<GroupId> {
+    pub(crate) fn of_client(&self, node: &ServerContext, client: &ByteString) -> Vec<GroupId> {
         if self.actors.lock().is_empty() {
             return Vec::new();
         }
@@ -85,7 +85,7 @@ impl Groups {
         }
     }
 
-    pub fn member_changed(&self, node: &ServerContext, client: &ByteString) {
+    pub(crate) fn member_changed(&self, node: &ServerContext, client: &ByteString) {
         let groups = self.of_client(node, client);
         self.notify(&groups);
     }
@@ -114,7 +114,7 @@ impl PendingTakeovers {
     }
 
     /// Completes a request, after its response or a timeout.
-    pub fn remove(&self, ticket: u64) {
+    pub(crate) fn remove(&self, ticket: u64) {
         self.waiting.lock().remove(&ticket);
     }
 }

@@ -114,7 +114,7 @@ pub async fn drain(node: Arc<ServerContext>) {
 }
 
 /// Disconnects the clients that exceed this node's equal share of the cluster's clients.
-pub async fn rebalance(node: Arc<ServerContext>) {
+pub(crate) async fn rebalance(node: Arc<ServerContext>) {
     let Some(cluster) = node.cluster().cloned() else {
         return;
     };

@@ -18,7 +18,7 @@ use crate::replica::NodeId;
 use super::load::LEVEL_MAX;
 
 /// Credits are renewed at this interval.
-pub const TICK_MS: u64 = 100;
+pub(crate) const TICK_MS: u64 = 100;
 /// Credits are unlimited below this level.
 pub const LEVEL_MIN: u8 = 6;
 /// How long a peer's reported level stays valid. Peers repeat it every second.
@@ -31,7 +31,7 @@ fn per_tick(level: u8) -> Option<u32> {
 }
 
 /// Whether a packet costs a credit, because it causes work beyond the client's own thread.
-pub fn costs(packet: &Packet) -> bool {
+pub(crate) fn costs(packet: &Packet) -> bool {
     matches!(
         packet,
         Packet::Publish(_) | Packet::Subscribe(_) | Packet::Unsubscribe(_)
@@ -40,14 +40,14 @@ pub fn costs(packet: &Packet) -> bool {
 
 /// The credits that one client has used in a tick.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Spent {
+pub(crate) struct Spent {
     tick: u64,
     packets: u32,
 }
 
 /// How many clients used credits in a tick, and the mean number they had left.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct CreditUsage {
+pub(crate) struct CreditUsage {
     pub per_tick: u32,
     pub clients: u64,
     pub left: u64,
@@ -66,13 +66,13 @@ pub struct Credits {
 
 impl Credits {
     /// Records the level that a peer reported.
-    pub fn set_peer_level(&self, node: NodeId, level: u8, mono_ms: u64) {
+    pub(crate) fn set_peer_level(&self, node: NodeId, level: u8, mono_ms: u64) {
         self.peers.lock().insert(node, (level, mono_ms));
     }
 
     /// Sets the limit from the current levels, and returns the usage since the last call. Call it
     /// once per tick.
-    pub fn update(&self, own_level: u8, mono_ms: u64) -> CreditUsage {
+    pub(crate) fn update(&self, own_level: u8, mono_ms: u64) -> CreditUsage {
         let highest = {
             let mut peers = self.peers.lock();
             peers.retain(|_, (_, received_ms)| {
@@ -97,12 +97,12 @@ impl Credits {
     }
 
     /// Whether credits are limited.
-    pub fn is_limited(&self) -> bool {
+    pub(crate) fn is_limited(&self) -> bool {
         self.per_tick.load(Ordering::Relaxed) > 0
     }
 
     /// Charges a client one credit.
-    pub fn spend(&self, spent: &mut Spent, mono_ms: u64) {
+    pub(crate) fn spend(&self, spent: &mut Spent, mono_ms: u64) {
         let tick = mono_ms / TICK_MS;
         if spent.tick != tick {
             *spent = Spent { tick, packets: 0 };
@@ -113,7 +113,7 @@ impl Credits {
     }
 
     /// Whether a client has no credits left in this tick.
-    pub fn are_spent(&self, spent: Spent, mono_ms: u64) -> bool {
+    pub(crate) fn are_spent(&self, spent: Spent, mono_ms: u64) -> bool {
         let limit = self.per_tick.load(Ordering::Relaxed);
         limit > 0 && spent.tick == mono_ms / TICK_MS && spent.packets >= limit
     }

@@ -30,7 +30,7 @@ pub struct FlushTime {
 
 impl FlushTime {
     /// What an operator should know about a saturated volume.
-    pub fn warning(&self, node: &str) -> Option<String> {
+    pub(crate) fn warning(&self, node: &str) -> Option<String> {
         self.saturated.then(|| format!(
             "{node} is limited by its data volume, which is flushing {:.0} % of the time at {:.1} ms per flush: \
              if stored messages are too slow, use a faster volume",
@@ -41,7 +41,7 @@ impl FlushTime {
 
 /// Computes a [`FlushTime`] from samples of the storage's counters.
 #[derive(Debug, Default)]
-pub struct FlushMeter {
+pub(crate) struct FlushMeter {
     /// The monotonic time in ms, the number of flushes and their seconds. Oldest first.
     samples: VecDeque<(u64, u64, f64)>,
     last: Option<FlushTime>,
@@ -52,7 +52,7 @@ pub struct FlushMeter {
 impl FlushMeter {
     /// Takes the totals since the start, and whether the node holds back publishers.
     /// Returns `None` until the first flush.
-    pub fn sample(
+    pub(crate) fn sample(
         &mut self,
         mono_ms: u64,
         flushes: u64,
@@ -87,12 +87,12 @@ impl FlushMeter {
         self.last
     }
 
-    pub fn is_saturated(&self) -> bool {
+    pub(crate) fn is_saturated(&self) -> bool {
         self.last.is_some_and(|last| last.saturated)
     }
 }
 
-pub type FlushReports = Reports<FlushTime>;
+pub(crate) type FlushReports = Reports<FlushTime>;
 
 /// The last report of each node, including this one, with the monotonic time of its arrival.
 #[derive(Debug)]
@@ -105,14 +105,14 @@ impl<T> Default for Reports<T> {
 }
 
 impl<T: Clone> Reports<T> {
-    pub fn insert(&self, node: NodeId, report: T, mono_ms: u64) {
+    pub(crate) fn insert(&self, node: NodeId, report: T, mono_ms: u64) {
         let mut reports = self.0.lock();
         reports.retain(|_, (_, at_ms)| mono_ms < *at_ms + WINDOW_MS);
         reports.insert(node, (report, mono_ms));
     }
 
     /// `None` if the node has not reported recently.
-    pub fn get(&self, node: NodeId, mono_ms: u64) -> Option<T> {
+    pub(crate) fn get(&self, node: NodeId, mono_ms: u64) -> Option<T> {
         let (report, at_ms) = self.0.lock().get(&node)?.clone();
         (mono_ms < at_ms + WINDOW_MS).then_some(report)
     }

@@ -10,7 +10,7 @@ use super::flush_time::{FlushReports, Reports};
 use super::loop_lag::LoopLags;
 
 /// The highest level.
-pub const LEVEL_MAX: u8 = 9;
+pub(crate) const LEVEL_MAX: u8 = 9;
 
 /// How long the measured level must stay lower before the reported level falls.
 const FALL_MS: u64 = 2_000;

@@ -44,7 +44,7 @@ impl Lag {
 
 impl LoopLags {
     /// The highest mean lag of any thread.
-    pub fn worst(&self, now_ms: u64) -> Duration {
+    pub(crate) fn worst(&self, now_ms: u64) -> Duration {
         self.0
             .lock()
             .iter()

@@ -13,9 +13,9 @@
 
 pub mod credits;
 pub mod delays;
-pub mod flush_time;
+pub(crate) mod flush_time;
 pub mod load;
-pub mod loop_lag;
+pub(crate) mod loop_lag;
 pub(crate) mod peer_stream;
 pub mod rate_limit;
 pub(crate) mod read_ahead;

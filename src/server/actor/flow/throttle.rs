@@ -21,7 +21,7 @@ pub struct Throttle {
 
 impl Throttle {
     /// Returns `None` for a rate of 0, which disables throttling.
-    pub fn new(bytes_per_s: u64) -> Option<Self> {
+    pub(crate) fn new(bytes_per_s: u64) -> Option<Self> {
         let bucket = (bytes_per_s > 0).then(|| TokenBucket::bulk(bytes_per_s, CAPACITY))?;
         Some(Self {
             share: (bucket.available(0) / SHARES).max(1),
@@ -30,17 +30,17 @@ impl Throttle {
     }
 
     /// Takes up to `wanted` bytes from the bucket. Returns 0 if it is empty.
-    pub fn take(&self, wanted: usize, now_ms: u64) -> usize {
+    pub(crate) fn take(&self, wanted: usize, now_ms: u64) -> usize {
         self.bucket.take_up_to(wanted.min(self.share), now_ms)
     }
 
     /// Returns unused bytes to the bucket.
-    pub fn give_back(&self, bytes: usize) {
+    pub(crate) fn give_back(&self, bytes: usize) {
         self.bucket.give_back(bytes);
     }
 
     /// How many connections can read now.
-    pub fn turns(&self, now_ms: u64) -> usize {
+    pub(crate) fn turns(&self, now_ms: u64) -> usize {
         self.bucket.available(now_ms).div_ceil(self.share)
     }
 }

@@ -5,7 +5,7 @@
 //! only its connection.
 
 /// Held by a critical actor. Exits the process if it is dropped during a panic.
-pub struct Critical(pub &'static str);
+pub(crate) struct Critical(pub &'static str);
 
 impl Drop for Critical {
     fn drop(&mut self) {

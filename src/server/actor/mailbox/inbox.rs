@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 /// The items that wait for one actor. Every connection has one, and one more word would move it
 /// into the allocator's next size class.
 #[derive(Debug)]
-pub struct Inbox<T> {
+pub(crate) struct Inbox<T> {
     waiting: Mutex<Waiting<T>>,
 }
 
@@ -64,12 +64,12 @@ impl<T> Inbox<T> {
     }
 
     /// Sets the task to wake. The actor must call this before it checks for items.
-    pub fn register(&self, task: &Waker) {
+    pub(crate) fn register(&self, task: &Waker) {
         self.waiting.lock().task = Some(task.clone());
     }
 
     /// Moves all items into `into`, in order. The next push wakes the actor again.
-    pub fn take(&self, into: &mut Vec<T>) {
+    pub(crate) fn take(&self, into: &mut Vec<T>) {
         let items = &mut self.waiting.lock().items;
         if into.is_empty() {
             std::mem::swap(items, into);
@@ -82,11 +82,11 @@ impl<T> Inbox<T> {
     }
 
     /// The number of waiting items.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.waiting.lock().items.len()
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.len() == 0
     }
 }
@@ -106,12 +106,12 @@ impl<T> Clone for Mailbox<T> {
 }
 
 impl<T> Mailbox<T> {
-    pub fn new(inbox: Arc<Inbox<T>>) -> Self {
+    pub(crate) fn new(inbox: Arc<Inbox<T>>) -> Self {
         Self { inbox }
     }
 
     /// Adds an item and wakes the actor. Items for a stopped actor are dropped with its inbox.
-    pub fn post(&self, item: T) {
+    pub(crate) fn post(&self, item: T) {
         self.inbox.add(|items| items.push(item));
     }
 
@@ -121,11 +121,12 @@ impl<T> Mailbox<T> {
         self.inbox.add(|items| items.extend(new));
     }
 
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.inbox.len()
     }
 
-    pub fn is_empty(&self) -> bool {
+    #[cfg(test)]
+    pub(crate) fn is_empty(&self) -> bool {
         self.inbox.is_empty()
     }
 }
@@ -135,7 +136,7 @@ impl<T> Mailbox<T> {
 /// Every client checks this in every turn, and asking each inbox would take one contended lock per
 /// core. The counter is written only when an inbox passes the limit, and when it is next emptied.
 #[derive(Debug)]
-pub struct InboxPressure {
+pub(crate) struct InboxPressure {
     items_max: usize,
     /// Inboxes over the limit. Briefly negative if an inbox is emptied before the poster has
     /// incremented this.
@@ -143,7 +144,7 @@ pub struct InboxPressure {
 }
 
 impl InboxPressure {
-    pub fn new(items_max: usize) -> Self {
+    pub(crate) fn new(items_max: usize) -> Self {
         Self {
             items_max,
             over_limit: AtomicIsize::new(0),
@@ -151,7 +152,7 @@ impl InboxPressure {
     }
 
     /// Replaces `Mailbox::post`. All items for the inbox must go through it.
-    pub fn post<T>(&self, mailbox: &Mailbox<T>, item: T) {
+    pub(crate) fn post<T>(&self, mailbox: &Mailbox<T>, item: T) {
         self.count(mailbox.inbox.add(|items| items.push(item)));
     }
 
@@ -167,7 +168,7 @@ impl InboxPressure {
     }
 
     /// Replaces `Inbox::take`.
-    pub fn take<T>(&self, inbox: &Inbox<T>, into: &mut Vec<T>) {
+    pub(crate) fn take<T>(&self, inbox: &Inbox<T>, into: &mut Vec<T>) {
         let before = into.len();
         inbox.take(into);
         if into.len() - before > self.items_max {
@@ -175,13 +176,13 @@ impl InboxPressure {
         }
     }
 
-    pub fn is_any(&self) -> bool {
+    pub(crate) fn is_any(&self) -> bool {
         self.over_limit.load(Ordering::Relaxed) > 0
     }
 }
 
 /// An actor that receives items through an inbox.
-pub trait InboxHandler: Actor<Context = Context<Self>> + Unpin {
+pub(crate) trait InboxHandler: Actor<Context = Context<Self>> + Unpin {
     type Item: 'static;
 
     fn inbox(&self) -> &Arc<Inbox<Self::Item>>;
@@ -192,7 +193,7 @@ pub trait InboxHandler: Actor<Context = Context<Self>> + Unpin {
 
 /// Calls `on_mail` whenever the actor's inbox has items. Call it once, when the actor starts.
 /// As the actor's first future, it takes the items before any other future runs.
-pub fn watch_inbox<A: InboxHandler>(ctx: &mut Context<A>) {
+pub(crate) fn watch_inbox<A: InboxHandler>(ctx: &mut Context<A>) {
     ctx.spawn(InboxWatcher { task: None });
 }
 

@@ -21,7 +21,7 @@ use crate::actor::memory::buffers::byte_budget::ByteBudget;
 
 /// A message to a client actor, from its hub or its queue.
 #[derive(Debug)]
-pub enum ClientItem {
+pub(crate) enum ClientItem {
     Deliver(Box<Delivery>),
     /// The PUBREC for this entry was stored on an earlier connection.
     ResumeRelease {
@@ -59,7 +59,7 @@ impl ClientItem {
 
 /// The identity of a registered connection.
 #[derive(Debug, Clone)]
-pub struct Identity {
+pub(crate) struct Identity {
     pub shard: ShardId,
     pub persistent: bool,
     /// The session ends with the connection, and there is no will.
@@ -69,12 +69,12 @@ pub struct Identity {
 
 impl Identity {
     /// The client id.
-    pub fn client(&self) -> &ByteString {
+    pub(crate) fn client(&self) -> &ByteString {
         &self.facts.client_id
     }
 }
 
-pub type ClientMailbox = Mailbox<ClientItem>;
+pub(crate) type ClientMailbox = Mailbox<ClientItem>;
 
 /// Posts items to a hub, and tracks the pressure on its inbox.
 pub struct HubMailbox {
@@ -114,7 +114,7 @@ impl HubMailbox {
     }
 
     /// The number of waiting items.
-    pub fn pending(&self) -> usize {
+    pub(crate) fn pending(&self) -> usize {
         self.mailbox.len()
     }
 }
@@ -212,7 +212,7 @@ impl HubItem {
 
 /// The settings that a registered connection's queue actor starts with.
 #[derive(Debug, Clone)]
-pub struct Grant {
+pub(crate) struct Grant {
     pub facts: Arc<ConnectionFacts>,
     pub connection: ConnectionRef,
     pub shard: ShardId,
@@ -224,7 +224,7 @@ pub struct Grant {
 }
 
 impl Grant {
-    pub fn client(&self) -> &ByteString {
+    pub(crate) fn client(&self) -> &ByteString {
         &self.facts.client_id
     }
 }
@@ -239,11 +239,11 @@ pub enum ConsumerItem {
     Leads(bool),
 }
 
-pub type GroupMailbox = Mailbox<GroupItem>;
+pub(crate) type GroupMailbox = Mailbox<GroupItem>;
 
 /// A message to a dispatcher.
 #[derive(Debug)]
-pub enum GroupItem {
+pub(crate) enum GroupItem {
     /// The queue, the members or the leadership changed.
     Look,
     /// Members have finished these entries.

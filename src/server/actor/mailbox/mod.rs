@@ -10,7 +10,7 @@
 //! | `critical.rs` | Stops the process when a critical actor panics |
 
 pub mod clock;
-pub mod critical;
+pub(crate) mod critical;
 pub mod inbox;
 pub(crate) mod member_backlog;
 pub mod messages;
@@ -19,5 +19,3 @@ pub mod patterns;
 pub(crate) mod seq_set;
 pub(crate) mod shared_in_flight;
 pub mod transport;
-
-pub use crate::actor::memory::buffers::byte_budget;

@@ -75,11 +75,11 @@ pub trait Transport {
 /// DISCONNECT can follow.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-pub struct BadFrame(pub String);
+pub(crate) struct BadFrame(pub String);
 
 impl BadFrame {
     /// Whether an I/O error wraps a `BadFrame`.
-    pub fn is(error: &io::Error) -> bool {
+    pub(crate) fn is(error: &io::Error) -> bool {
         error.get_ref().is_some_and(|inner| inner.is::<Self>())
     }
 }
@@ -102,11 +102,11 @@ pub struct Accepted {
 }
 
 impl Accepted {
-    pub fn peer(&self) -> Option<SocketAddr> {
+    pub(crate) fn peer(&self) -> Option<SocketAddr> {
         self.peer_ip.map(|ip| (ip, self.peer_port).into())
     }
 
-    pub fn set_peer(&mut self, peer: Option<SocketAddr>) {
+    pub(crate) fn set_peer(&mut self, peer: Option<SocketAddr>) {
         self.peer_ip = peer.map(|peer| peer.ip());
         self.peer_port = peer.map_or(0, |peer| peer.port());
     }

@@ -129,7 +129,7 @@ impl Cost {
 
     /// Adds a retained value or another item to a message.
     #[must_use]
-    pub fn with_item(self, item: Option<(Need, u64)>) -> Self {
+    pub(crate) fn with_item(self, item: Option<(Need, u64)>) -> Self {
         Self { item, ..self }
     }
 

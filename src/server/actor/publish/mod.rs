@@ -76,7 +76,7 @@ pub type Stored = Pin<Box<dyn Future<Output = Result<ReasonCode, SubmitError>> +
 pub(crate) type Submitted = Pin<Box<dyn Future<Output = Result<Outcome, SubmitError>> + Send>>;
 
 /// The result of a publish.
-pub enum Published {
+pub(crate) enum Published {
     /// The message can be acknowledged now.
     Done(ReasonCode),
     /// The message can be acknowledged when the future resolves.
@@ -89,7 +89,7 @@ pub enum Published {
 /// So is any QoS 1 or 2 message of a client that would be stored below the disk reserve. `sequence`
 /// is the publish sequence of the sending connection. The caller must close that connection as soon
 /// as the sequence breaks, because the result may be waiting behind other commands.
-pub fn publish(
+pub(crate) fn publish(
     node: &ServerContext,
     message: &Arc<Message>,
     can_reject: bool,
@@ -187,7 +187,8 @@ pub(crate) fn post_directly(
 /// Publishes a QoS 2 message of a persistent session. One command stores the packet identifier and
 /// puts the message in the outbox of the publisher's shard, so neither a resend nor a failover
 /// duplicates it.
-pub fn receive(
+#[cfg(test)]
+pub(crate) fn receive(
     node: &Arc<ServerContext>,
     message: &Arc<Message>,
     (client, connection, packet_id): (&ByteString, ConnectionRef, PacketId),
@@ -294,7 +295,7 @@ pub(crate) fn route_via_outbox(
 
 /// Delivers a message from a peer or an outbox to the local clients that no replicated queue
 /// serves, and returns their number. It is never forwarded.
-pub fn deliver_local(node: &ServerContext, message: &Arc<Message>) -> usize {
+pub(crate) fn deliver_local(node: &ServerContext, message: &Arc<Message>) -> usize {
     deliver_local_if(node, message, |_| true)
 }
 
@@ -316,7 +317,11 @@ fn deliver_local_if(
 
 /// Delivers a QoS 0 message to one connected member of a shared subscription, round-robin. Returns
 /// false if none is connected.
-pub fn deliver_to_member(node: &ServerContext, message: &Arc<Message>, found: &GroupMatch) -> bool {
+pub(crate) fn deliver_to_member(
+    node: &ServerContext,
+    message: &Arc<Message>,
+    found: &GroupMatch,
+) -> bool {
     // As in HiveMQ, QoS 0 for offline members is neither queued nor counted.
     let Some(member) = readable::next_reader(node, found, message) else {
         return false;
@@ -359,7 +364,7 @@ pub fn deliver_to_member(node: &ServerContext, message: &Arc<Message>, found: &G
 }
 
 /// Puts a delivery into the in-memory queue of a local connection.
-pub fn enqueue_local(node: &ServerContext, connection: u64, delivery: Delivery) {
+pub(crate) fn enqueue_local(node: &ServerContext, connection: u64, delivery: Delivery) {
     if let Some(hub) = node.hub_of(connection) {
         hub.post(HubItem::Enqueue {
             connection,
@@ -371,7 +376,7 @@ pub fn enqueue_local(node: &ServerContext, connection: u64, delivery: Delivery) 
 }
 
 /// Creates a delivery for a connection's in-memory queue.
-pub fn delivery(
+pub(crate) fn delivery(
     message: &Arc<Message>,
     qos: QoS,
     retain: bool,

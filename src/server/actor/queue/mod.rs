@@ -67,7 +67,7 @@ pub(crate) const BATCH_MESSAGES_MAX: usize = 512;
 
 /// A message to a queue actor.
 #[derive(Debug)]
-pub enum QueueItem {
+pub(crate) enum QueueItem {
     Push {
         delivery: Box<Delivery>,
         retained: bool,
@@ -160,7 +160,7 @@ struct Entries {
 }
 
 /// The queue actor.
-pub struct Queue {
+pub(crate) struct Queue {
     local: Rc<Local>,
     client: ClientMailbox,
     inbox: Arc<Inbox<QueueItem>>,

@@ -36,13 +36,13 @@ use crate::telemetry::RateLimited;
 static FULL: RateLimited = RateLimited::new(Duration::from_secs(10));
 
 /// The result of reserving capacity for a retained message.
-pub enum Capacity {
+pub(crate) enum Capacity {
     There(Reserved),
     Full,
 }
 
 /// Reserves capacity for a message with RETAIN set.
-pub fn reserve(node: &ServerContext, cluster: &Cluster, message: &Message) -> Capacity {
+pub(crate) fn reserve(node: &ServerContext, cluster: &Cluster, message: &Message) -> Capacity {
     if message.payload.is_empty() {
         return Capacity::There(node.retaining.reserve(0, 0));
     }
@@ -203,7 +203,7 @@ pub(crate) fn has_room(
 
 /// Whether a refusal can be reported to the publisher. If not, the message is acknowledged and
 /// delivered to current subscribers, but not retained.
-pub fn can_reject(protocol: ProtocolVersion, qos: QoS) -> bool {
+pub(crate) fn can_reject(protocol: ProtocolVersion, qos: QoS) -> bool {
     protocol.is_v5() && qos != QoS::AtMostOnce
 }
 
@@ -228,7 +228,7 @@ pub(crate) fn removal_of_older(message: &Message) -> Arc<Message> {
 }
 
 /// Counts and signals that a message was not retained.
-pub fn raise_not_retained(
+pub(crate) fn raise_not_retained(
     node: &ServerContext,
     message: &Arc<Message>,
     shortage: Option<Shortage>,

@@ -66,7 +66,7 @@ async fn serve(node: Arc<ServerContext>, key: BacklogKey) {
 }
 
 /// Delivers a large message to a local member from the local replica, unless it has left the queue.
-pub async fn take_stored(
+pub(crate) async fn take_stored(
     node: Arc<ServerContext>,
     connection: u64,
     (group, seq): (GroupId, u64),

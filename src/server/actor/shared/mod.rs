@@ -90,7 +90,6 @@ use crate::queue::{Dispatched, Dispatcher, PrefetchWindow};
 use crate::replica::{Command, Incarnation, NodeId, ShardId};
 use crate::routing::{ConnectedMembers, Member};
 
-pub use arrivals::take_stored;
 use assign::Moving;
 use blocked::SendCheck;
 use keyed::Keyed;
@@ -100,8 +99,9 @@ use recovery::Recovery;
 use removal::Removing;
 pub(crate) use removal::review_backlog;
 pub(crate) use reports::discard_by;
+pub(crate) use reports::report;
 pub(crate) use reports::withhold;
-pub use reports::{discard, done, refuse, refused, report};
+pub(crate) use reports::{discard, done, refuse, refused};
 
 /// The window of a member at QoS 0. No member's window is lowered below it for the sake of the
 /// others.
@@ -121,7 +121,7 @@ impl Groups {
     ///
     /// While the node starts, the mailbox has no actor. `leadership` starts the dispatchers of all
     /// groups once the cluster is connected.
-    pub fn ensure(&self, node: &Arc<ServerContext>, group: &GroupId) -> GroupMailbox {
+    pub(crate) fn ensure(&self, node: &Arc<ServerContext>, group: &GroupId) -> GroupMailbox {
         let mut actors = self.actors.lock();
         if let Some(mailbox) = actors.get(group) {
             return mailbox.clone();
@@ -136,7 +136,7 @@ impl Groups {
 }
 
 /// Starts or stops a shard's dispatchers when this node gains or loses its leadership.
-pub fn leadership(node: &Arc<ServerContext>, shard: ShardId, leads: bool) {
+pub(crate) fn leadership(node: &Arc<ServerContext>, shard: ShardId, leads: bool) {
     if leads {
         node.groups.led_since.lock().insert(shard, Instant::now());
     } else {
@@ -157,7 +157,7 @@ pub fn leadership(node: &Arc<ServerContext>, shard: ShardId, leads: bool) {
 }
 
 /// The dispatcher actor.
-pub struct SharedSubscription {
+pub(crate) struct SharedSubscription {
     _critical: Critical,
     node: Arc<ServerContext>,
     cluster: Cluster,

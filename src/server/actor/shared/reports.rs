@@ -12,7 +12,7 @@ use crate::replica::{Command, ConnectionRef};
 use super::in_flight;
 
 /// Reports entries that a local member has finished to the dispatcher, on any node.
-pub fn report(node: &ServerContext, group: &GroupId, seqs: Vec<u64>) {
+pub(crate) fn report(node: &ServerContext, group: &GroupId, seqs: Vec<u64>) {
     // A leader that is elected after this finds the entries in the record.
     in_flight::update(node, group, |record| record.finish(&seqs));
     let shard = node.shard_of_group(group);
@@ -46,7 +46,7 @@ pub fn report(node: &ServerContext, group: &GroupId, seqs: Vec<u64>) {
 /// Removes an entry that expired or was dropped at a local member. The shard raises the signal,
 /// once. The dispatcher is notified only afterwards, because its own command would record the entry
 /// as completed.
-pub fn discard(
+pub(crate) fn discard(
     node: &Arc<ServerContext>,
     group: GroupId,
     seq: u64,
@@ -95,7 +95,7 @@ pub(crate) fn discard_by(
 }
 
 /// Returns an entry that a local connection cannot take, so that another member gets it.
-pub fn refuse(node: &ServerContext, group: &GroupId, seq: u64, connection: ConnectionRef) {
+pub(crate) fn refuse(node: &ServerContext, group: &GroupId, seq: u64, connection: ConnectionRef) {
     in_flight::update(node, group, |record| record.refuse(connection, seq));
     match node.leader(node.shard_of_group(group)) {
         Some(leader) if leader == node.id() => refused(node, group, seq, connection),
@@ -115,7 +115,7 @@ pub fn refuse(node: &ServerContext, group: &GroupId, seq: u64, connection: Conne
 }
 
 /// Passes a member's refusal to the local dispatcher.
-pub fn refused(node: &ServerContext, group: &GroupId, seq: u64, connection: ConnectionRef) {
+pub(crate) fn refused(node: &ServerContext, group: &GroupId, seq: u64, connection: ConnectionRef) {
     if let Some(mailbox) = node.groups.get(group) {
         let member = connection.key();
         mailbox.post(GroupItem::Refused { seq, member });
@@ -123,7 +123,7 @@ pub fn refused(node: &ServerContext, group: &GroupId, seq: u64, connection: Conn
 }
 
 /// Passes finished entries to the local dispatcher, or submits them if there is none.
-pub fn done(node: &ServerContext, group: &GroupId, seqs: Vec<u64>) {
+pub(crate) fn done(node: &ServerContext, group: &GroupId, seqs: Vec<u64>) {
     match node.groups.get(group) {
         Some(mailbox) => mailbox.post(GroupItem::Done(seqs)),
         None => submit_steps(

@@ -519,6 +519,8 @@ mod tests {
     #[test]
     fn lifecycle_events_without_subscribers_are_counted_as_if_published() {
         let client = |client_id: &str| Lifecycle {
+            version: 0,
+            ended_on: None,
             event: LifecycleEvent::Connected {
                 user_properties: Vec::new(),
             },

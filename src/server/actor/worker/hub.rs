@@ -136,11 +136,11 @@ impl Local {
         })
     }
 
-    pub fn node(&self) -> &Arc<ServerContext> {
+    pub(crate) fn node(&self) -> &Arc<ServerContext> {
         &self.node
     }
 
-    pub fn arbiter(&self) -> usize {
+    pub(crate) fn arbiter(&self) -> usize {
         self.arbiter
     }
 
@@ -163,7 +163,7 @@ impl Local {
     }
 
     /// Adds a connection, so that it can receive deliveries.
-    pub fn insert(&self, connection: u64, mailbox: ClientMailbox) {
+    pub(crate) fn insert(&self, connection: u64, mailbox: ClientMailbox) {
         self.close_pacer.count_accept();
         self.clients
             .borrow_mut()
@@ -171,7 +171,7 @@ impl Local {
     }
 
     /// Removes a connection and stops its queue actor.
-    pub fn remove(&self, connection: u64) {
+    pub(crate) fn remove(&self, connection: u64) {
         self.negotiated.borrow_mut().remove(connection);
         let gone = self.clients.borrow_mut().remove(&connection);
         if let Some(LocalClient {
@@ -183,7 +183,7 @@ impl Local {
     }
 
     /// Marks a connection as registered, so that its queue may deliver.
-    pub fn grant(self: &Rc<Self>, connection: u64, grant: Grant, resumed: bool) {
+    pub(crate) fn grant(self: &Rc<Self>, connection: u64, grant: Grant, resumed: bool) {
         let queue = {
             let mut clients = self.clients.borrow_mut();
             let Some(client) = clients.get_mut(&connection) else {
@@ -258,7 +258,7 @@ impl Local {
 
     /// Posts to the connection's queue actor, and starts it if needed. Does nothing if the
     /// connection is gone.
-    pub fn post(self: &Rc<Self>, connection: u64, item: QueueItem) {
+    pub(crate) fn post(self: &Rc<Self>, connection: u64, item: QueueItem) {
         let mut clients = self.clients.borrow_mut();
         let Some(client) = clients.get_mut(&connection) else {
             return;
@@ -357,7 +357,7 @@ impl Local {
     }
 
     /// Posts to the queue actor only if it has been started.
-    pub fn post_existing(&self, connection: u64, item: QueueItem) {
+    pub(crate) fn post_existing(&self, connection: u64, item: QueueItem) {
         if let Some(LocalClient {
             queue: Some(queue), ..
         }) = self.clients.borrow().get(&connection)
@@ -368,7 +368,7 @@ impl Local {
 
     /// Requests `ClientItem::Timeout` at about `due_ms` (monotonic), or sooner if that is far
     /// ahead. Returns the time that was set.
-    pub fn set_timer(&self, connection: u64, due_ms: u64, now_ms: u64) -> u64 {
+    pub(crate) fn set_timer(&self, connection: u64, due_ms: u64, now_ms: u64) -> u64 {
         self.timers.borrow_mut().set(connection, due_ms, now_ms)
     }
 

@@ -18,5 +18,5 @@ pub mod hub;
 pub mod inspection;
 pub(crate) mod ledger;
 mod match_cache;
-pub mod paused_reads;
-pub mod timers;
+pub(crate) mod paused_reads;
+pub(crate) mod timers;

@@ -25,7 +25,7 @@ const LIMITED_READ_CHECKS: u32 = 500;
 
 /// The paused connections of one arbiter.
 #[derive(Debug, Default)]
-pub struct PausedReads {
+pub(crate) struct PausedReads {
     waiting: RefCell<VecDeque<u64>>,
     /// Connections that wait for the next tick's credits.
     spent: RefCell<Vec<u64>>,
@@ -35,7 +35,7 @@ pub struct PausedReads {
 
 /// Arranges for `ClientItem::Read` to be posted when the connection may read again. Call it once
 /// per pause.
-pub fn wait_for_turn(local: &Rc<Local>, connection: u64, is_spent: bool) {
+pub(crate) fn wait_for_turn(local: &Rc<Local>, connection: u64, is_spent: bool) {
     if is_spent {
         local.paused_reads.spent.borrow_mut().push(connection);
     } else {

@@ -9,27 +9,27 @@ use std::collections::BinaryHeap;
 use std::time::Duration;
 
 /// How often an arbiter checks its timers, which is the accuracy of Keep Alive.
-pub const TICK: Duration = Duration::from_millis(100);
+pub(crate) const TICK: Duration = Duration::from_millis(100);
 /// The longest timer, in ms. It bounds the entries that closed connections leave behind.
 const AHEAD_MAX_MS: u64 = 120_000;
 
 /// The timers, soonest first.
 #[derive(Debug, Default)]
-pub struct Timers {
+pub(crate) struct Timers {
     heap: BinaryHeap<Reverse<(u64, u64)>>,
 }
 
 impl Timers {
     /// Sets a timer for about `due_ms` (monotonic), or sooner if that is far ahead. Returns the
     /// time that was set.
-    pub fn set(&mut self, connection: u64, due_ms: u64, now_ms: u64) -> u64 {
+    pub(crate) fn set(&mut self, connection: u64, due_ms: u64, now_ms: u64) -> u64 {
         let due_ms = due_ms.min(now_ms.saturating_add(AHEAD_MAX_MS));
         self.heap.push(Reverse((due_ms, connection)));
         due_ms
     }
 
     /// Removes a due timer and returns its connection.
-    pub fn pop_due(&mut self, now_ms: u64) -> Option<u64> {
+    pub(crate) fn pop_due(&mut self, now_ms: u64) -> Option<u64> {
         let Reverse((due_ms, _)) = self.heap.peek()?;
         if *due_ms > now_ms {
             return None;

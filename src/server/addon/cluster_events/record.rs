@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::replica::{CutOff, Incarnation, NodeId};
 
 /// The most failovers that are kept.
-pub const FAILOVERS_MAX: u64 = 100;
+pub(crate) const FAILOVERS_MAX: u64 = 100;
 /// A connection may seem to end this long before its failover starts, because two nodes date them.
 const CUT_OFF_EARLY_MS: u64 = 1_500;
 

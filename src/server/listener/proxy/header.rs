@@ -78,7 +78,7 @@ pub struct ProxyTls {
 
 /// The peer sent an invalid PROXY header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum HeaderError {
+pub(crate) enum HeaderError {
     #[error("a PROXY line is longer than {V1_LEN_MAX} bytes")]
     LineTooLong,
     #[error("a PROXY line is malformed")]

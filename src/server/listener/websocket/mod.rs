@@ -30,7 +30,7 @@ const ORIGIN_LEN_MAX: usize = 100;
 
 /// The path and subprotocols that a WebSocket listener accepts.
 #[derive(Debug)]
-pub struct Endpoint {
+pub(crate) struct Endpoint {
     /// Matched exactly. `*` matches any path.
     pub path: String,
     pub subprotocols: Vec<String>,

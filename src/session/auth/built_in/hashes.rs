@@ -137,10 +137,6 @@ pub fn of_emqx(hash: &str, salt: &str) -> Option<String> {
     }
 }
 
-pub fn is_of_emqx(hashes: &str) -> bool {
-    hashes.starts_with(EMQX)
-}
-
 fn parse_emqx(form: &str) -> Option<foreign_hash::Hash> {
     let (salt, hash) = form.strip_prefix(EMQX)?.split_once('$')?;
     let parameters = Pbkdf2 {

@@ -97,7 +97,7 @@ impl<'a> UserRecord<'a> {
 
     /// In an entry of `client_ids`, `${{username}}` stands for `name`, and a final `*` for any
     /// text.
-    pub fn allows_client_id(&self, name: &str, client_id: &str) -> bool {
+    pub(crate) fn allows_client_id(&self, name: &str, client_id: &str) -> bool {
         let matches = |pattern: &&str| match pattern.strip_suffix('*') {
             Some(prefix) => client_id.starts_with(&prefix.replace(USER_NAME, name)),
             None => client_id == pattern.replace(USER_NAME, name),

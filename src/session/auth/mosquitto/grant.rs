@@ -16,7 +16,7 @@ use crate::mqtt::{topic_filter, topic_name};
 
 /// A client's view of its policy's current ACL.
 #[derive(Clone)]
-pub struct AclGrant {
+pub(crate) struct AclGrant {
     policy: MosquittoPolicy,
     user_name: Option<ByteString>,
     client_id: ByteString,
@@ -35,17 +35,17 @@ impl AclGrant {
         }
     }
 
-    pub fn may_write(&self, topic: &str) -> bool {
+    pub(crate) fn may_write(&self, topic: &str) -> bool {
         self.subject().may_write(&self.policy, topic)
     }
 
-    pub fn may_read(&self, topic: &str) -> bool {
+    pub(crate) fn may_read(&self, topic: &str) -> bool {
         self.subject().may_read(&self.policy, topic)
     }
 
     /// Whether one rule allows reading every topic that matches `asked`, and none before it denies
     /// any.
-    pub fn may_read_all(&self, asked: &str) -> bool {
+    pub(crate) fn may_read_all(&self, asked: &str) -> bool {
         self.subject().decide(
             &self.policy,
             Access::Read,

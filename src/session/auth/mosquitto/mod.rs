@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytestring::ByteString;
 use parking_lot::RwLock;
 
-pub use grant::AclGrant;
+pub(crate) use grant::AclGrant;
 pub(crate) use login::PasswordLogin;
 pub use sessions::SessionAcls;
 

@@ -13,7 +13,7 @@ use crate::load::{self, Failure, FleetPlan, Observer, RunResult};
 use crate::mqtt::QoS;
 
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
-pub struct FleetArgs {
+pub(crate) struct FleetArgs {
     #[command(flatten)]
     server: ServerArgs,
 

@@ -1,6 +1,6 @@
 //! Examples and notes for the `--help` of each scenario.
 
-pub const BENCH: &str = "\
+pub(crate) const BENCH: &str = "\
 Examples:
   troupemq bench connect --clients 10000 --source 127.0.0.1..127.0.0.4
   troupemq bench pubsub broker.example:1883 --pairs 100 --qos 1 --duration 30
@@ -13,7 +13,7 @@ warm-up. Ctrl-C ends a scenario and prints the results so far. `troupemq bench S
 
 Exit status: 0 success, 1 messages were lost, duplicated (QoS 0 and 2) or out of order, or the scenario failed, 2 usage error.";
 
-pub const CONNECT: &str = "\
+pub(crate) const CONNECT: &str = "\
 Examples:
   troupemq bench connect --clients 19000 --source 127.0.0.1..127.0.0.8
       Connect as fast as possible, with 96 concurrent handshakes
@@ -30,7 +30,7 @@ Examples:
 Units: connects per second; milliseconds from the first SYN (with --rate: from the scheduled time) to CONNACK, and to SUBACK.
 Exit status: 0 success, 1 a client could not connect, subscribe or resume its session, or lost its connection and did not return, 2 usage error.";
 
-pub const PUBSUB: &str = "\
+pub(crate) const PUBSUB: &str = "\
 Examples:
   troupemq bench pubsub --pairs 500 --qos 1 --in-flight 16 --duration 30
       Closed loop: publish as fast as the server acknowledges; add --until-received to wait for subscribers, so that no queue overflows
@@ -42,7 +42,7 @@ Examples:
 Units: messages per second; milliseconds from a message's scheduled send time to its receipt, and to its acknowledgement.
 Exit status: 0 success, 1 messages were lost, duplicated (QoS 0 and 2) or out of order, or the scenario failed, 2 usage error.";
 
-pub const FANOUT: &str = "\
+pub(crate) const FANOUT: &str = "\
 Examples:
   troupemq bench fanout --subscribers 1000 --qos 0
   troupemq bench fanout --subscribers 1000 --qos 1 --rate 50
@@ -50,7 +50,7 @@ Examples:
 Units: messages received per second by all subscribers together (--rate is the publish rate); milliseconds.
 Exit status: 0 success, 1 messages were lost, duplicated (QoS 0 and 2) or out of order, or the scenario failed, 2 usage error.";
 
-pub const FANIN: &str = "\
+pub(crate) const FANIN: &str = "\
 Examples:
   troupemq bench fanin --publishers 1000 --qos 1 --rate 10000
       Use a fixed rate, because a closed loop can overflow the subscriber's queue in the server
@@ -60,7 +60,7 @@ Examples:
 Units: messages per second; milliseconds.
 Exit status: 0 success, 1 messages were lost, duplicated (QoS 0 and 2) or out of order, or the scenario failed, 2 usage error.";
 
-pub const SHARED: &str = "\
+pub(crate) const SHARED: &str = "\
 Examples:
   troupemq bench shared --publishers 100 --members 10 --qos 1
   troupemq bench shared --members 10 --qos 2 --rate 5000
@@ -69,7 +69,7 @@ Each message must reach a member: at least once with QoS 1, exactly once with Qo
 Units: messages per second; milliseconds.
 Exit status: 0 success, 1 messages were lost or duplicated (QoS 0 and 2), or the scenario failed, 2 usage error.";
 
-pub const RETAINED: &str = "\
+pub(crate) const RETAINED: &str = "\
 Examples:
   troupemq bench retained --messages 100000 --qos 1
   troupemq bench retained --messages 10000 --subscribers 10 --filter '#'
@@ -79,7 +79,7 @@ Examples:
 Units: messages per second, from the SUBSCRIBE to the last message of all subscribers.
 Exit status: 0 success, 1 messages were lost or duplicated (QoS 0 and 2), or the scenario failed, 2 usage error.";
 
-pub const OFFLINE: &str = "\
+pub(crate) const OFFLINE: &str = "\
 Examples:
   troupemq bench offline --sessions 100 --messages 1000
   troupemq bench offline --sessions 1000 --messages 100 --qos 2 --in-flight 100
@@ -88,7 +88,7 @@ The server's queue limit per session must be at least --messages. Otherwise it d
 Units: messages per second, acknowledged while the sessions are offline, and received after the first reconnect.
 Exit status: 0 success, 1 messages were lost, duplicated (QoS 2) or out of order, or the scenario failed, 2 usage error.";
 
-pub const FAILOVER: &str = "\
+pub(crate) const FAILOVER: &str = "\
 Examples:
   troupemq bench failover 10.0.0.1,10.0.0.2,10.0.0.3 --pairs 100 --rate 1000 --duration 60 --html failover.html
       Stop a server during the run; its clients reconnect to the others, and the charts show the longest gap
@@ -99,7 +99,7 @@ Units: milliseconds; a gap is the longest time a client went without an acknowle
 interval between a client's messages are meaningful.
 Exit status: 0 success, 1 persistent sessions were lost, messages were lost, duplicated (QoS 0 and 2) or out of order, or the scenario failed, 2 usage error.";
 
-pub const FLEET: &str = "\
+pub(crate) const FLEET: &str = "\
 Examples:
   troupemq bench fleet 10.0.0.1,10.0.0.2,10.0.0.3 --devices 9000 --rate 2000 --html fleet.html
       Kill, freeze or restart a server during the run; the first server has the first backend
@@ -111,7 +111,7 @@ and send the commands. Dashboards subscribe to the states. A watcher reads $clie
 Units: milliseconds from a message's scheduled send time; seconds until all clients were back.
 Exit status: 0 success, 1 a reading, command, event, session or client is missing, a state is wrong, or the scenario failed, 2 usage error.";
 
-pub const QUEUE: &str = "\
+pub(crate) const QUEUE: &str = "\
 Examples:
   troupemq bench queue 127.0.0.1:1884 --publishers 100 --members 10 --until-received
   troupemq bench queue 127.0.0.1:1884 --queues 3 --rate 5000
@@ -120,7 +120,7 @@ Needs a listener with KubeMQ's topic grammar. Each message must reach a consumer
 Units: messages per second; milliseconds.
 Exit status: 0 success, 1 messages were lost, or the scenario failed, 2 usage error.";
 
-pub const STORE: &str = "\
+pub(crate) const STORE: &str = "\
 Examples:
   troupemq bench store 127.0.0.1:1884 --pairs 100
   troupemq bench store 127.0.0.1:1884 --pairs 10 --rate 5000
@@ -129,7 +129,7 @@ Needs a listener with KubeMQ's topic grammar. The events stay on the server unti
 Units: events per second; milliseconds.
 Exit status: 0 success, 1 events were lost or out of order, or the scenario failed, 2 usage error.";
 
-pub const REPLAY: &str = "\
+pub(crate) const REPLAY: &str = "\
 Examples:
   troupemq bench replay 127.0.0.1:1884 --grpc 127.0.0.1:50000 --events 1000000
 
@@ -138,7 +138,7 @@ retention removes them.
 Units: events per second.
 Exit status: 0 success, 1 the replay had gaps or repeats, or the scenario failed, 2 usage error.";
 
-pub const RPC: &str = "\
+pub(crate) const RPC: &str = "\
 Examples:
   troupemq bench rpc 127.0.0.1:1884 --grpc 127.0.0.1:50000 --clients 32 --in-flight 16
   troupemq bench rpc 127.0.0.1:1884 --clients 1 --in-flight 1
@@ -148,7 +148,7 @@ Needs a listener with KubeMQ's topic grammar. The responders echo each query. Th
 Units: responses per second; milliseconds from a query's scheduled send time to its response.
 Exit status: 0 success, 1 accepted queries got no response, or the scenario failed, 2 usage error.";
 
-pub const REPORT: &str = "\
+pub(crate) const REPORT: &str = "\
 Examples:
   troupemq bench report before.json after.json
   troupemq bench report a.json b.json --label 'one node' --label 'three nodes' --html comparison.html

@@ -11,7 +11,7 @@ use crate::load::{PatternPlan, PatternScene, ReplayPlan, Shape};
 
 // No doc comment: clap would use it as the description of `bench`.
 #[derive(Debug, Clone, PartialEq, Eq, Subcommand)]
-pub enum PatternCommand {
+pub(crate) enum PatternCommand {
     /// Measure KubeMQ queues
     #[command(after_long_help = help::QUEUE)]
     Queue(QueueArgs),
@@ -29,7 +29,7 @@ pub enum PatternCommand {
 const GRPC_DEFAULT: &str = "127.0.0.1:50000";
 
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
-pub struct QueueArgs {
+pub(crate) struct QueueArgs {
     #[command(flatten)]
     server: ServerArgs,
 
@@ -53,7 +53,7 @@ pub struct QueueArgs {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
-pub struct StoreArgs {
+pub(crate) struct StoreArgs {
     #[command(flatten)]
     server: ServerArgs,
 
@@ -69,7 +69,7 @@ pub struct StoreArgs {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
-pub struct ReplayArgs {
+pub(crate) struct ReplayArgs {
     #[command(flatten)]
     server: ServerArgs,
 
@@ -102,7 +102,7 @@ pub struct ReplayArgs {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
-pub struct RpcArgs {
+pub(crate) struct RpcArgs {
     #[command(flatten)]
     server: ServerArgs,
 

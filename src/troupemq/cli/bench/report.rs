@@ -9,7 +9,7 @@ use super::output::{Outputs, check_page_path, fail};
 use crate::load::{Failure, RUNS_MAX, RunResult};
 
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
-pub struct ReportArgs {
+pub(crate) struct ReportArgs {
     /// Up to 8 result files that --json wrote, also in an earlier release
     #[arg(value_name = "FILE", required = true)]
     files: Vec<PathBuf>,

@@ -20,7 +20,7 @@ const FAILOVER_EXPIRY_S: u32 = 600;
 
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 #[command(group = ArgGroup::new("pace").args(["handshakes", "rate", "burst"]))]
-pub struct ConnectArgs {
+pub(crate) struct ConnectArgs {
     #[command(flatten)]
     pub server: ServerArgs,
 
@@ -94,7 +94,7 @@ pub struct ConnectArgs {
 }
 
 impl ConnectArgs {
-    pub fn plan(&self) -> ConnectPlan {
+    pub(crate) fn plan(&self) -> ConnectPlan {
         let pace = match (self.handshakes, self.rate, self.burst) {
             (_, Some(rate), _) => ConnectPace::Rate(rate.get()),
             (_, _, true) => ConnectPace::Burst,
@@ -119,7 +119,7 @@ impl ConnectArgs {
 
 /// Options of the scenarios that publish for a fixed time.
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
-pub struct FlowArgs {
+pub(crate) struct FlowArgs {
     /// QoS of messages and subscriptions: 0, 1 or 2
     #[arg(long, value_name = "QOS", default_value = "1", value_parser = qos)]
     pub qos: QoS,
@@ -241,7 +241,7 @@ impl FlowArgs {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
-pub struct PubsubArgs {
+pub(crate) struct PubsubArgs {
     #[command(flatten)]
     pub server: ServerArgs,
 
@@ -257,7 +257,7 @@ pub struct PubsubArgs {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
-pub struct FanOutArgs {
+pub(crate) struct FanOutArgs {
     #[command(flatten)]
     pub server: ServerArgs,
 
@@ -277,7 +277,7 @@ pub struct FanOutArgs {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
-pub struct FanInArgs {
+pub(crate) struct FanInArgs {
     #[command(flatten)]
     pub server: ServerArgs,
 
@@ -297,7 +297,7 @@ pub struct FanInArgs {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
-pub struct SharedArgs {
+pub(crate) struct SharedArgs {
     #[command(flatten)]
     pub server: ServerArgs,
 
@@ -317,7 +317,7 @@ pub struct SharedArgs {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
-pub struct FailoverArgs {
+pub(crate) struct FailoverArgs {
     #[command(flatten)]
     pub server: ServerArgs,
 
@@ -333,7 +333,7 @@ pub struct FailoverArgs {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
-pub struct RetainedArgs {
+pub(crate) struct RetainedArgs {
     #[command(flatten)]
     pub server: ServerArgs,
 
@@ -386,7 +386,7 @@ pub struct RetainedArgs {
 }
 
 impl RetainedArgs {
-    pub fn plan(&self) -> RetainedPlan {
+    pub(crate) fn plan(&self) -> RetainedPlan {
         RetainedPlan {
             messages: self.messages,
             publishers: self.publishers.min(self.messages),
@@ -403,7 +403,7 @@ impl RetainedArgs {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
-pub struct OfflineArgs {
+pub(crate) struct OfflineArgs {
     #[command(flatten)]
     pub server: ServerArgs,
 
@@ -452,7 +452,7 @@ pub struct OfflineArgs {
 }
 
 impl OfflineArgs {
-    pub fn plan(&self) -> OfflinePlan {
+    pub(crate) fn plan(&self) -> OfflinePlan {
         OfflinePlan {
             sessions: self.sessions,
             messages: self.messages,

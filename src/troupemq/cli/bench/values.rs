@@ -10,10 +10,10 @@ const TIME_MAX_S: f64 = 31.0 * 86_400.0;
 
 /// A rate in thousandths of an event per second.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct PerSecond(u64);
+pub(crate) struct PerSecond(u64);
 
 impl PerSecond {
-    pub fn get(self) -> f64 {
+    pub(crate) fn get(self) -> f64 {
         self.0 as f64 / 1000.0
     }
 }
@@ -59,7 +59,7 @@ impl FromStr for Milliseconds {
     }
 }
 
-pub fn version(text: &str) -> Result<ProtocolVersion, String> {
+pub(crate) fn version(text: &str) -> Result<ProtocolVersion, String> {
     match text {
         "5" | "5.0" => Ok(ProtocolVersion::V5),
         "3" | "3.1.1" => Ok(ProtocolVersion::V3_1_1),
@@ -67,7 +67,7 @@ pub fn version(text: &str) -> Result<ProtocolVersion, String> {
     }
 }
 
-pub fn qos(text: &str) -> Result<QoS, String> {
+pub(crate) fn qos(text: &str) -> Result<QoS, String> {
     text.parse()
         .ok()
         .and_then(QoS::from_bits)
@@ -75,7 +75,7 @@ pub fn qos(text: &str) -> Result<QoS, String> {
 }
 
 /// Seconds, or a number with ms, s, m or h.
-pub fn duration(text: &str) -> Result<Duration, String> {
+pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     const HINT: &str = "expected seconds, or a number with ms, s, m or h";
     let digits = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
     let unit = match text.get(digits.len()..).unwrap_or_default() {

@@ -58,7 +58,7 @@ Examples:
   troupemq config import /etc/mosquitto/mosquitto.conf
   troupemq start --config troupemq-config/conf/config.xml";
 
-pub fn run(arguments: &ImportArgs) -> ExitCode {
+pub(crate) fn run(arguments: &ImportArgs) -> ExitCode {
     let mut output = Output::default();
     let source = Source::read(&arguments.file, &mut output);
     if !output.has_errors() {

@@ -76,7 +76,7 @@ Bans of unstable clients are configured by security/unstable-clients/ban in conf
 
 Exit status: 0 success, 1 no such ban or no response from the node, 2 usage error.";
 
-pub fn run(arguments: &BanArgs) -> ExitCode {
+pub(crate) fn run(arguments: &BanArgs) -> ExitCode {
     let BanArgs {
         data,
         api,

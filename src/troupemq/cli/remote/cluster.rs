@@ -38,7 +38,7 @@ pub struct ClusterArgs {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Subcommand)]
-pub enum ClusterCommand {
+pub(crate) enum ClusterCommand {
     /// Show members, Raft groups, quorum margin, memory and readiness
     ///
     /// The exit status is 0 if the node is ready for clients, 1 if it is not, and 2 if it does not
@@ -138,7 +138,7 @@ It is safe to repeat a command that did not finish.
 Exit status: 0 success, 1 failure (for status: not ready), 2 usage error (for status: no response).";
 
 /// Runs a command. Progress goes to standard error.
-pub fn run(arguments: &ClusterArgs) -> ExitCode {
+pub(crate) fn run(arguments: &ClusterArgs) -> ExitCode {
     send(arguments).unwrap_or_else(|error| {
         let failure = exit_code(Err(error));
         if matches!(arguments.command, ClusterCommand::Status { .. }) {

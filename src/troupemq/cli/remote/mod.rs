@@ -3,10 +3,10 @@
 mod abandoned;
 mod api;
 mod backup;
-pub mod ban;
+pub(crate) mod ban;
 mod channel;
 mod client;
-pub mod cluster;
+pub(crate) mod cluster;
 mod connector;
 mod console;
 mod diagnosis;
@@ -17,7 +17,7 @@ mod output;
 mod payloads;
 mod period;
 mod queue;
-pub mod queues;
+pub(crate) mod queues;
 mod reauthorize;
 mod retained;
 mod socket_error;
@@ -100,7 +100,7 @@ enum Error {
 }
 
 impl RemoteCommand {
-    pub fn run(self) -> ExitCode {
+    pub(crate) fn run(self) -> ExitCode {
         exit_code(match self {
             Self::Client(arguments) => client::run(&arguments),
             Self::User(arguments) => users::user(&arguments),

@@ -39,7 +39,7 @@ client ID, shared subscriptions as $share/name/filter. The percentage refers to 
 
 Exit status: 0 success, 1 no response from the node, 2 usage error.";
 
-pub fn run(arguments: &QueuesArgs) -> ExitCode {
+pub(crate) fn run(arguments: &QueuesArgs) -> ExitCode {
     exit_code(list(arguments))
 }
 

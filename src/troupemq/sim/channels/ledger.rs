@@ -11,7 +11,7 @@ use crate::sim::Coverage;
 
 /// A receiver while it holds messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Holder {
+pub(crate) struct Holder {
     pub node: usize,
     pub incarnation: u64,
     serial: u64,
@@ -19,7 +19,7 @@ pub struct Holder {
 
 /// What happened since the world last looked.
 #[derive(Default)]
-pub struct Findings {
+pub(crate) struct Findings {
     pub lines: Vec<String>,
     pub failures: Vec<String>,
     pub coverage: Coverage,
@@ -29,7 +29,7 @@ pub struct Findings {
 
 /// Messages are known by their ids.
 #[derive(Default)]
-pub struct Ledger {
+pub(crate) struct Ledger {
     pub is_quiet: bool,
     pub findings: Findings,
     serial: u64,
@@ -51,7 +51,7 @@ pub struct Ledger {
 }
 
 impl Ledger {
-    pub fn new_content(&mut self) -> Content {
+    pub(crate) fn new_content(&mut self) -> Content {
         self.serial += 1;
         let id = ByteString::from(format!("c{}", self.serial));
         Content {
@@ -67,12 +67,17 @@ impl Ledger {
         self.findings.lines.push(format!("{what}: {detail}"));
     }
 
-    pub fn sent(&mut self, message: &Content) {
+    pub(crate) fn sent(&mut self, message: &Content) {
         self.record("queue messages sent", format_args!("{}", message.id));
         self.sent.insert(message.id.clone());
     }
 
-    pub fn received(&mut self, node: usize, incarnation: u64, messages: &[QueueMessage]) -> Holder {
+    pub(crate) fn received(
+        &mut self,
+        node: usize,
+        incarnation: u64,
+        messages: &[QueueMessage],
+    ) -> Holder {
         self.serial += 1;
         let holder = Holder {
             node,
@@ -118,11 +123,11 @@ impl Ledger {
         holder
     }
 
-    pub fn released(&mut self, holder: Holder) {
+    pub(crate) fn released(&mut self, holder: Holder) {
         self.holds.retain(|_, held_by| *held_by != holder);
     }
 
-    pub fn acknowledging(&mut self, messages: &[QueueMessage]) {
+    pub(crate) fn acknowledging(&mut self, messages: &[QueueMessage]) {
         messages.iter().for_each(|message| {
             *self
                 .acknowledging
@@ -131,7 +136,7 @@ impl Ledger {
         });
     }
 
-    pub fn not_acknowledged(&mut self, messages: &[QueueMessage]) {
+    pub(crate) fn not_acknowledged(&mut self, messages: &[QueueMessage]) {
         messages.iter().for_each(|message| {
             *self
                 .acknowledging
@@ -140,7 +145,7 @@ impl Ledger {
         });
     }
 
-    pub fn acknowledged(&mut self, messages: &[QueueMessage]) {
+    pub(crate) fn acknowledged(&mut self, messages: &[QueueMessage]) {
         for id in messages.iter().map(|message| &message.content.id) {
             self.record("queue messages acknowledged", format_args!("{id}"));
             if !self.acknowledged.insert(id.clone()) {
@@ -151,7 +156,7 @@ impl Ledger {
         }
     }
 
-    pub fn appended(&mut self, sequence: u64, event: &Content) {
+    pub(crate) fn appended(&mut self, sequence: u64, event: &Content) {
         self.record("events stored", format_args!("{} as {sequence}", event.id));
         self.check_event(sequence, event);
     }
@@ -174,7 +179,7 @@ impl Ledger {
     }
 
     /// Checks the events that follow sequence `last` in a subscription. Returns the new last one.
-    pub fn delivered(
+    pub(crate) fn delivered(
         &mut self,
         node: usize,
         is_replay: bool,
@@ -205,7 +210,7 @@ impl Ledger {
         last
     }
 
-    pub fn shared(&mut self, group: &'static str, events: &[StoredEvent]) {
+    pub(crate) fn shared(&mut self, group: &'static str, events: &[StoredEvent]) {
         for StoredEvent {
             content, sequence, ..
         } in events
@@ -220,7 +225,7 @@ impl Ledger {
     }
 
     /// Describes something that was acknowledged and has not arrived.
-    pub fn missing(&self, nodes: usize) -> Option<String> {
+    pub(crate) fn missing(&self, nodes: usize) -> Option<String> {
         if let Some(id) = self
             .sent
             .iter()

@@ -30,7 +30,7 @@ const DRAINED_MS_MAX: u64 = 20_000;
 
 /// The clients of all nodes.
 #[derive(Clone)]
-pub struct ChannelClients {
+pub(crate) struct ChannelClients {
     ledger: Arc<Mutex<Ledger>>,
     has_deletions: bool,
 }
@@ -62,7 +62,7 @@ async fn pause(ms_max: u64) {
 }
 
 impl ChannelClients {
-    pub fn new(has_deletions: bool) -> Self {
+    pub(crate) fn new(has_deletions: bool) -> Self {
         Self {
             ledger: Arc::default(),
             has_deletions,
@@ -70,7 +70,7 @@ impl ChannelClients {
     }
 
     /// Starts the clients of a node, on its runtime.
-    pub fn connect(&self, index: usize, node: &Arc<ServerContext>) {
+    pub(crate) fn connect(&self, index: usize, node: &Arc<ServerContext>) {
         let channels = Channels::new(Arc::clone(node), ChannelLimits::default());
         tokio::spawn(channels.clone().run());
         let process = Process {
@@ -93,7 +93,7 @@ impl ChannelClients {
     }
 
     /// Stops the senders, and makes the receivers acknowledge everything.
-    pub fn heal(&self) {
+    pub(crate) fn heal(&self) {
         self.ledger.lock().is_quiet = true;
     }
 }

@@ -41,7 +41,7 @@ struct Outgoing {
     sent_ms: u64,
 }
 
-pub struct SimClient {
+pub(crate) struct SimClient {
     pub index: usize,
     pub profile: Profile,
     pub connection: Option<Connection>,
@@ -65,7 +65,7 @@ pub struct SimClient {
     files: usize,
 }
 
-pub struct Connection {
+pub(crate) struct Connection {
     pub node: usize,
     pipe: Rc<RefCell<Pipe>>,
     read: BytesMut,
@@ -115,7 +115,7 @@ impl Connection {
 }
 
 impl SimClient {
-    pub fn new(index: usize, profile: Profile) -> Self {
+    pub(crate) fn new(index: usize, profile: Profile) -> Self {
         Self {
             index,
             profile,
@@ -134,27 +134,27 @@ impl SimClient {
         }
     }
 
-    pub fn is_online(&self) -> bool {
+    pub(crate) fn is_online(&self) -> bool {
         self.connection
             .as_ref()
             .is_some_and(|connection| connection.online)
     }
 
-    pub fn is_publisher(&self) -> bool {
+    pub(crate) fn is_publisher(&self) -> bool {
         !self.profile.topics.is_empty()
     }
 
-    pub fn connects_once(&self) -> bool {
+    pub(crate) fn connects_once(&self) -> bool {
         matches!(self.profile.role, Role::OneShot | Role::Guest)
     }
 
     /// Whether its only connection has ended.
-    pub fn is_gone(&self) -> bool {
+    pub(crate) fn is_gone(&self) -> bool {
         self.connects_once() && self.accepted > 0 && self.connection.is_none()
     }
 
     /// The node that it is connected to.
-    pub fn node(&self) -> Option<usize> {
+    pub(crate) fn node(&self) -> Option<usize> {
         self.connection
             .as_ref()
             .filter(|connection| connection.online)
@@ -162,7 +162,7 @@ impl SimClient {
     }
 
     /// The SUBSCRIBE or PUBLISH of this connection that has waited longest for its response.
-    pub fn oldest_request(&self) -> Option<Request> {
+    pub(crate) fn oldest_request(&self) -> Option<Request> {
         let subscribe = self
             .connection
             .as_ref()?
@@ -185,7 +185,7 @@ impl SimClient {
     }
 
     /// Whether it is gone, or online without an unfinished exchange.
-    pub fn is_at_rest(&self) -> bool {
+    pub(crate) fn is_at_rest(&self) -> bool {
         if self.is_gone() {
             return true;
         }
@@ -200,7 +200,7 @@ impl SimClient {
     }
 
     /// Sends CONNECT on a fresh connection.
-    pub fn open(
+    pub(crate) fn open(
         &mut self,
         node: usize,
         pipe: Rc<RefCell<Pipe>>,
@@ -266,7 +266,7 @@ impl SimClient {
     }
 
     /// Ends or abandons the connection as `how` specifies.
-    pub fn leave(&mut self, how: Ending, now_ms: u64, oracle: &mut Oracle) {
+    pub(crate) fn leave(&mut self, how: Ending, now_ms: u64, oracle: &mut Oracle) {
         let Some(connection) = self.connection.take() else {
             return;
         };
@@ -308,7 +308,7 @@ impl SimClient {
         }
     }
 
-    pub fn step(&mut self, now_ms: u64, rng: &mut StdRng, oracle: &mut Oracle) {
+    pub(crate) fn step(&mut self, now_ms: u64, rng: &mut StdRng, oracle: &mut Oracle) {
         self.left_open
             .retain(|(_, pipe)| !pipe.borrow().node_closed);
         let Some(connection) = &mut self.connection else {
@@ -793,7 +793,7 @@ impl SimClient {
     }
 
     /// Replaces the large messages that it may have retained with small ones.
-    pub fn replace_large_values(&mut self, now_ms: u64, oracle: &mut Oracle) {
+    pub(crate) fn replace_large_values(&mut self, now_ms: u64, oracle: &mut Oracle) {
         let profile = &self.profile;
         if profile.role == Role::Uploader || (profile.retain && profile.large_one_in.is_some()) {
             for topic in profile.topics.clone() {
@@ -816,7 +816,7 @@ impl SimClient {
     }
 
     /// Publishes one message on its first topic, and returns its number.
-    pub fn publish_now(
+    pub(crate) fn publish_now(
         &mut self,
         qos: QoS,
         expiry_s: Option<u32>,
@@ -832,7 +832,7 @@ impl SimClient {
 
     /// Publishes a value or a deletion on `topic`, and returns its number.
     #[cfg(test)]
-    pub fn retain_now(
+    pub(crate) fn retain_now(
         &mut self,
         (topic, qos, is_deletion): (&str, QoS, bool),
         now_ms: u64,

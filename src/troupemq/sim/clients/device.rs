@@ -14,12 +14,12 @@ use crate::sim::clients::client::{VERSION, ack, subscribe};
 use crate::sim::machine::pipe::Pipe;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Session {
+pub(crate) enum Session {
     Clean,
     Persistent,
 }
 
-pub struct Device {
+pub(crate) struct Device {
     pipe: Rc<RefCell<Pipe>>,
     read: BytesMut,
     /// It subscribes after the CONNACK.
@@ -30,7 +30,7 @@ pub struct Device {
 }
 
 impl Device {
-    pub fn connect(
+    pub(crate) fn connect(
         pipe: Rc<RefCell<Pipe>>,
         id: &str,
         session: Session,
@@ -40,7 +40,7 @@ impl Device {
     }
 
     /// A persistent session whose client id is also the topic of its Will.
-    pub fn with_will(pipe: Rc<RefCell<Pipe>>, id: &str, retain: bool) -> Self {
+    pub(crate) fn with_will(pipe: Rc<RefCell<Pipe>>, id: &str, retain: bool) -> Self {
         let will = Will {
             topic: id.into(),
             payload: "offline".into(),
@@ -84,12 +84,12 @@ impl Device {
         device
     }
 
-    pub fn is_ready(&self) -> bool {
+    pub(crate) fn is_ready(&self) -> bool {
         self.is_ready
     }
 
     /// Any earlier message with this `id` must be acknowledged.
-    pub fn publish(&self, id: u16, topic: &str, qos: QoS, retain: bool) {
+    pub(crate) fn publish(&self, id: u16, topic: &str, qos: QoS, retain: bool) {
         let packet_id = NonZeroU16::new(id);
         let properties = PublishProperties::default();
         let payload = vec![b'x'; 64].into();
@@ -105,7 +105,7 @@ impl Device {
     }
 
     /// Handles the packets that have arrived.
-    pub fn poll(&mut self) -> &Self {
+    pub(crate) fn poll(&mut self) -> &Self {
         self.read.unsplit(self.pipe.borrow_mut().take());
         while let Some(frame) = codec::frame(&self.read, codec::MAX_PACKET_SIZE)
             .unwrap()

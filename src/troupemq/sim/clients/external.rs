@@ -18,13 +18,13 @@ use crate::sim::clients::payload;
 use crate::sim::oracle::Oracle;
 
 /// The consumer's name.
-pub const NAME: &str = "sink";
+pub(crate) const NAME: &str = "sink";
 /// The system rejects each message whose number is a multiple of this.
 const REJECTED_ONE_IN: usize = 29;
 
 /// The external system. All nodes reach the same one.
 #[derive(Clone)]
-pub struct External(Arc<Mutex<Stored>>);
+pub(crate) struct External(Arc<Mutex<Stored>>);
 
 struct Stored {
     rng: StdRng,
@@ -36,7 +36,7 @@ struct Stored {
 }
 
 impl External {
-    pub fn new(seed: u64) -> Self {
+    pub(crate) fn new(seed: u64) -> Self {
         Self(Arc::new(Mutex::new(Stored {
             rng: StdRng::seed_from_u64(seed),
             outage: 0,
@@ -46,7 +46,7 @@ impl External {
     }
 
     /// Starts the consumer on a node.
-    pub fn connect(&self, client: &InternalClient) {
+    pub(crate) fn connect(&self, client: &InternalClient) {
         let mut spec = ConsumerSpec::new(NAME, "simulated", ["t/#", "t/+/0"]);
         spec.batch_messages_max = 8;
         spec.retry_pause = (Duration::from_millis(100), Duration::from_secs(1));
@@ -57,12 +57,12 @@ impl External {
     }
 
     /// Ends the faults.
-    pub fn heal(&self) {
+    pub(crate) fn heal(&self) {
         self.0.lock().is_reliable = true;
     }
 
     /// Checks that every acknowledged message arrived or was reported, in order, under one id.
-    pub fn check_at_rest(&self, oracle: &mut Oracle) {
+    pub(crate) fn check_at_rest(&self, oracle: &mut Oracle) {
         let mut by_id = BTreeMap::new();
         let mut first_ids = BTreeMap::new();
         let mut newest = BTreeMap::new();

@@ -23,7 +23,7 @@ static BLOCKS: LazyLock<Vec<u8>> = LazyLock::new(|| {
 });
 
 /// Draws the padding length of a large payload.
-pub fn large_padding_bytes(rng: &mut StdRng) -> usize {
+pub(crate) fn large_padding_bytes(rng: &mut StdRng) -> usize {
     match rng.random_range(0..20) {
         0..8 => rng.random_range(2 * BLOCK_BYTES..4_000),
         8..16 => rng.random_range(4_000..40_000),
@@ -33,7 +33,7 @@ pub fn large_padding_bytes(rng: &mut StdRng) -> usize {
 }
 
 /// Draws the padding length of a file. Half of them travel in parts.
-pub fn file_padding_bytes(rng: &mut StdRng) -> usize {
+pub(crate) fn file_padding_bytes(rng: &mut StdRng) -> usize {
     if rng.random() {
         rng.random_range(1_100_000..=PADDING_BYTES_MAX)
     } else {
@@ -41,11 +41,11 @@ pub fn file_padding_bytes(rng: &mut StdRng) -> usize {
     }
 }
 
-pub fn padding(message: usize, bytes: usize) -> &'static [u8] {
+pub(crate) fn padding(message: usize, bytes: usize) -> &'static [u8] {
     &BLOCKS[message % STARTS * BLOCK_BYTES..][..bytes]
 }
 
-pub fn encode(message: usize, padding_bytes: usize) -> Bytes {
+pub(crate) fn encode(message: usize, padding_bytes: usize) -> Bytes {
     [
         format!("m{message}").as_bytes(),
         padding(message, padding_bytes),
@@ -55,7 +55,7 @@ pub fn encode(message: usize, padding_bytes: usize) -> Bytes {
 }
 
 /// Splits a payload into its label and its padding. Wills and events are all label.
-pub fn split(payload: &[u8]) -> (String, &[u8]) {
+pub(crate) fn split(payload: &[u8]) -> (String, &[u8]) {
     let label_bytes = match payload {
         [b'm', rest @ ..] => 1 + rest.iter().take_while(|byte| byte.is_ascii_digit()).count(),
         _ => payload.len(),
@@ -65,11 +65,11 @@ pub fn split(payload: &[u8]) -> (String, &[u8]) {
 }
 
 /// The number of the message that has this payload.
-pub fn message_of(payload: &[u8]) -> Option<usize> {
+pub(crate) fn message_of(payload: &[u8]) -> Option<usize> {
     split(payload).0.strip_prefix('m')?.parse().ok()
 }
 
-pub fn contains_padding(bytes: &[u8]) -> bool {
+pub(crate) fn contains_padding(bytes: &[u8]) -> bool {
     bytes
         .windows(MARKER.len())
         .any(|window| window == MARKER.as_bytes())

@@ -11,7 +11,7 @@ use crate::sim::plan::{Feature, Plan};
 
 /// What a client does besides subscribing and publishing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Role {
+pub(crate) enum Role {
     /// Stays connected, and reconnects if its connection ends.
     Steady,
     /// Disconnects shortly after each SUBACK and reconnects, to check retained messages.
@@ -41,7 +41,7 @@ pub enum Role {
 
 /// A client's role and behaviour.
 #[derive(Debug, Clone)]
-pub struct Profile {
+pub(crate) struct Profile {
     /// The id, filters and topics are the full ones, as a client without a prefix sees them.
     pub id: String,
     pub tenant: Option<&'static str>,
@@ -77,19 +77,19 @@ pub struct Profile {
 
 impl Profile {
     /// The id in its CONNECT.
-    pub fn own_id(&self) -> &str {
+    pub(crate) fn own_id(&self) -> &str {
         self.id.rsplit('#').next().unwrap_or_default()
     }
 
     /// A full topic or filter as the client writes it.
-    pub fn own_topic(&self, full: &str) -> String {
+    pub(crate) fn own_topic(&self, full: &str) -> String {
         self.tenant.map_or_else(
             || full.to_owned(),
             |tenant| full.replacen(&tenant_prefix(tenant), "", 1),
         )
     }
 
-    pub fn full_topic(&self, own: &str) -> String {
+    pub(crate) fn full_topic(&self, own: &str) -> String {
         self.tenant
             .filter(|_| !own.starts_with('$'))
             .map(tenant_prefix)
@@ -99,43 +99,43 @@ impl Profile {
 }
 
 /// Each has a listener of its name.
-pub const TENANTS: [&str; 2] = ["acme", "Acme"];
+pub(crate) const TENANTS: [&str; 2] = ["acme", "Acme"];
 
-pub fn tenant_prefix(tenant: &str) -> String {
+pub(crate) fn tenant_prefix(tenant: &str) -> String {
     format!("teams/{tenant}/")
 }
 
 /// The names of the shared subscriptions with a hash strategy.
-pub const BY_PUBLISHER: &str = "by-publisher";
-pub const BY_TOPIC: &str = "by-topic";
+pub(crate) const BY_PUBLISHER: &str = "by-publisher";
+pub(crate) const BY_TOPIC: &str = "by-topic";
 
 /// The sessions whose checks need every message, so that the drawn queue limit must not apply.
-pub const WATCHERS: &[&str] = &["events", "wills", "values", "late-values"];
+pub(crate) const WATCHERS: &[&str] = &["events", "wills", "values", "late-values"];
 
 /// A client with one subscription, whose replicated queue may end. It always connects with Clean
 /// Start.
 #[derive(Debug, Clone, Copy)]
-pub struct EndingQueue {
+pub(crate) struct EndingQueue {
     pub session_expiry_s: u32,
 }
 
 /// The only subscriber of the gateways' messages.
-pub const LONE_SUBSCRIBER: &str = "lone";
+pub(crate) const LONE_SUBSCRIBER: &str = "lone";
 /// The topics of gateways start with this.
-pub const GATEWAY_PREFIX: &str = "u/";
+pub(crate) const GATEWAY_PREFIX: &str = "u/";
 
 /// The topics of devices' wills and birth messages start with this.
-pub const STATUS_PREFIX: &str = "s/";
+pub(crate) const STATUS_PREFIX: &str = "s/";
 
 /// The topics of racers start with this. Their messages have no order that a client could know.
-pub const RACE_PREFIX: &str = "v/";
+pub(crate) const RACE_PREFIX: &str = "v/";
 
 /// The topic changes often, because only the last messages of a topic show a wrong order.
-pub fn race_topic(now_ms: u64) -> String {
+pub(crate) fn race_topic(now_ms: u64) -> String {
     format!("{RACE_PREFIX}{}", now_ms / 300)
 }
 
-pub fn probe_topic(number: usize) -> String {
+pub(crate) fn probe_topic(number: usize) -> String {
     format!("p/{number}")
 }
 
@@ -178,7 +178,7 @@ const WILL_DELAYS_S: &[u32] = &[0, 0, 2, 5];
 
 /// The clients of a plan. The first two watch events and wills, and must subscribe before the
 /// others connect.
-pub fn profiles(plan: &Plan, nodes: usize, rng: &mut StdRng) -> Vec<Profile> {
+pub(crate) fn profiles(plan: &Plan, nodes: usize, rng: &mut StdRng) -> Vec<Profile> {
     let events = [
         "$client-events/#",
         "$cluster-events/#",
@@ -395,7 +395,7 @@ fn racers(plan: &Plan) -> [Profile; 8] {
 }
 
 /// Subscribers of presence, and clean sessions whose end they must learn although they were away.
-pub fn presence_clients() -> Vec<Profile> {
+pub(crate) fn presence_clients() -> Vec<Profile> {
     let all = [("$presence/#", AtLeastOnce)];
     let away_ms = 5_000..=20_000;
     let guest = |number| Profile {

@@ -17,7 +17,7 @@ const SLOW_MS: u64 = 14_000;
 
 /// Which of a node's traffic a limit applies to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Traffic {
+pub(crate) enum Traffic {
     Inbound,
     Outbound,
     Both,

@@ -7,7 +7,7 @@ use crate::sim::machine::network::Firewall;
 use crate::sim::world::World;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Fault {
+pub(crate) enum Fault {
     Crash,
     CrashOfNext,
     PowerLoss,
@@ -52,7 +52,7 @@ pub enum Fault {
 
 impl Fault {
     /// The faults that a seed can draw. The others are special cases or sequences of these.
-    pub const WEIGHTS: &[(Self, u32)] = &[
+    pub(crate) const WEIGHTS: &[(Self, u32)] = &[
         (Self::Crash, 10),
         (Self::PowerLoss, 8),
         (Self::PowerLossOfAll, 2),

@@ -8,7 +8,7 @@ use crate::sim::machine::memory::Pressure;
 use crate::sim::plan::{Feature, one_of};
 use crate::sim::world::World;
 
-pub struct LowMemory {
+pub(crate) struct LowMemory {
     rng: StdRng,
     is_short: bool,
     /// When the memory next gets short, or has room again.
@@ -16,7 +16,7 @@ pub struct LowMemory {
 }
 
 impl LowMemory {
-    pub fn new(seed: u64) -> Self {
+    pub(crate) fn new(seed: u64) -> Self {
         Self {
             rng: StdRng::seed_from_u64(seed.rotate_left(16)),
             is_short: false,

@@ -11,7 +11,7 @@ use crate::sim::world::World;
 /// What stays free above the disk reserve. With 0, the volume is just within its reserve.
 const SPARE_BYTES: &[u64] = &[0, 0, MIB, 300 * MIB, 600 * MIB];
 
-pub struct LowSpace {
+pub(crate) struct LowSpace {
     rng: StdRng,
     /// The node whose volume has the files.
     node: Option<usize>,
@@ -20,7 +20,7 @@ pub struct LowSpace {
 }
 
 impl LowSpace {
-    pub fn new(seed: u64) -> Self {
+    pub(crate) fn new(seed: u64) -> Self {
         Self {
             rng: StdRng::seed_from_u64(seed.rotate_left(32)),
             node: None,

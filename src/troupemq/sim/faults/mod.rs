@@ -16,21 +16,21 @@ use crate::sim::oracle::Ending;
 use crate::sim::plan::Schedule;
 use crate::sim::world::World;
 
-pub use degradation::Traffic;
-pub use kind::Fault;
-pub use low_memory::LowMemory;
-pub use low_space::LowSpace;
+pub(crate) use degradation::Traffic;
+pub(crate) use kind::Fault;
+pub(crate) use low_memory::LowMemory;
+pub(crate) use low_space::LowSpace;
 
 /// Maximum wall-clock offset. It must be too small to make sessions expire.
 const WALL_AHEAD_MAX_MS: i64 = 600_000;
 
 /// A fault that ends at a scheduled time.
-pub enum Healing {
+pub(crate) enum Healing {
     Direction { from: usize, to: usize, at_ms: u64 },
 }
 
 #[derive(Default)]
-pub struct Faults {
+pub(crate) struct Faults {
     next_ms: u64,
     /// The number of faults that were due so far.
     turns: usize,

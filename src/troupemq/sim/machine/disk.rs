@@ -27,7 +27,7 @@ const STATE_WRITES_UNSYNCED_MAX: usize = 64;
 
 /// A node's identity, and the log and state of each Raft group. A handle is valid until the node's
 /// process ends.
-pub struct Disk {
+pub(crate) struct Disk {
     this: Weak<Self>,
     /// `None` if it never fills.
     volume_bytes: Option<u64>,
@@ -45,7 +45,7 @@ pub struct Disk {
 
 /// What was written to a disk.
 #[derive(Default, Clone, Copy)]
-pub struct Written {
+pub(crate) struct Written {
     /// Syncs of the logs that had something to write.
     pub flushes: u64,
     /// State records that were put or deleted.
@@ -259,7 +259,7 @@ impl State {
 }
 
 impl Disk {
-    pub fn new(groups: u16, volume_bytes: Option<u64>, has_segments: bool) -> Arc<Self> {
+    pub(crate) fn new(groups: u16, volume_bytes: Option<u64>, has_segments: bool) -> Arc<Self> {
         Arc::new_cyclic(|this| Self {
             this: Weak::clone(this),
             volume_bytes,
@@ -276,29 +276,29 @@ impl Disk {
     }
 
     /// An empty disk of the same kind.
-    pub fn replacement(&self) -> Arc<Self> {
+    pub(crate) fn replacement(&self) -> Arc<Self> {
         let groups = u16::try_from(self.logs.len()).expect("a few groups");
         Self::new(groups, self.volume_bytes, self.has_segments)
     }
 
     /// Writes other files until this much is free.
-    pub fn fill_until(&self, free_bytes: u64) {
+    pub(crate) fn fill_until(&self, free_bytes: u64) {
         let before = self.volume().map_or(0, |volume| volume.free_bytes);
         *self.other_bytes.lock() += before.saturating_sub(free_bytes);
     }
 
-    pub fn delete_other_files(&self) {
+    pub(crate) fn delete_other_files(&self) {
         *self.other_bytes.lock() = 0;
     }
 
     #[cfg(test)]
-    pub fn written(&self) -> Written {
+    pub(crate) fn written(&self) -> Written {
         *self.written.lock()
     }
 
     /// A new disk with what this one has synced, like a snapshot of a volume.
     #[cfg(test)]
-    pub fn snapshot(&self) -> Arc<Self> {
+    pub(crate) fn snapshot(&self) -> Arc<Self> {
         let copy = self.replacement();
         copy.identity.lock().clone_from(&self.identity.lock());
         for (from, to) in self.logs.iter().zip(&copy.logs) {
@@ -320,17 +320,17 @@ impl Disk {
         copy
     }
 
-    pub fn set_stalled(&self, is_stalled: bool) {
+    pub(crate) fn set_stalled(&self, is_stalled: bool) {
         self.stall.lock().is_stalled = is_stalled;
     }
 
-    pub fn is_stalled(&self) -> bool {
+    pub(crate) fn is_stalled(&self) -> bool {
         self.stall.lock().is_stalled
     }
 
     /// Syncs all changes to the logs, runs their flush callbacks and resumes the blocked calls.
     /// It does nothing while all changes are appends that may still wait.
-    pub fn sync(&self) {
+    pub(crate) fn sync(&self) {
         let mut is_due = !self.stall.lock().blocked.is_empty();
         for log in &self.logs {
             let log = log.lock();
@@ -358,7 +358,7 @@ impl Disk {
 
     /// Ends the process and invalidates its handles. A power loss keeps a random prefix of the
     /// unsynced writes. A process crash keeps all of them.
-    pub fn crash(&self, rng: &mut StdRng, power_lost: bool) {
+    pub(crate) fn crash(&self, rng: &mut StdRng, power_lost: bool) {
         *self.generation.lock() += 1;
         *self.stall.lock() = Stall::default();
         for log in &self.logs {
@@ -380,7 +380,7 @@ impl Disk {
 
     /// Whether every shard's log lacks its first entries, so that an empty replica needs a
     /// snapshot.
-    pub fn has_purged_shard_logs(&self) -> bool {
+    pub(crate) fn has_purged_shard_logs(&self) -> bool {
         self.logs
             .iter()
             .skip(1)
@@ -388,7 +388,7 @@ impl Disk {
     }
 
     /// The number of snapshots installed since the last call.
-    pub fn take_snapshot_count(&self) -> u64 {
+    pub(crate) fn take_snapshot_count(&self) -> u64 {
         self.states
             .iter()
             .map(|state| std::mem::take(&mut state.lock().snapshots))
@@ -397,7 +397,7 @@ impl Disk {
 
     /// Damages stored messages of each shard, and returns how many. It takes only those that the
     /// `spared` disk has flushed, if only to its log.
-    pub fn damage(&self, rng: &mut StdRng, extent: Extent, spared: &Self) -> u64 {
+    pub(crate) fn damage(&self, rng: &mut StdRng, extent: Extent, spared: &Self) -> u64 {
         let mut records = 0;
         for ((state, log), other) in self.states.iter().zip(&self.logs).zip(&spared.logs) {
             let through = log.lock().now.last_common_index(&other.lock().synced);
@@ -407,18 +407,18 @@ impl Disk {
         records
     }
 
-    pub fn was_damaged(&self) -> bool {
+    pub(crate) fn was_damaged(&self) -> bool {
         *self.was_damaged.lock()
     }
 
-    pub fn has_damage(&self) -> bool {
+    pub(crate) fn has_damage(&self) -> bool {
         self.states
             .iter()
             .any(|state| state.lock().current_segments().has_damage())
     }
 
     /// The number of records repaired since the last call.
-    pub fn take_repair_count(&self) -> u64 {
+    pub(crate) fn take_repair_count(&self) -> u64 {
         self.states
             .iter()
             .map(|state| std::mem::take(&mut state.lock().segments.repaired))
@@ -426,7 +426,7 @@ impl Disk {
     }
 
     /// Whether the value of any state record satisfies `wanted`.
-    pub fn has_record(&self, wanted: impl Fn(&[u8]) -> bool) -> bool {
+    pub(crate) fn has_record(&self, wanted: impl Fn(&[u8]) -> bool) -> bool {
         self.states
             .iter()
             .any(|state| state.lock().now.records.values().any(|value| wanted(value)))

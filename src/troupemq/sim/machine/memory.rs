@@ -7,7 +7,7 @@ use crate::sim::plan::MIB;
 use crate::telemetry::MemoryUse;
 
 /// A run must not depend on the memory of the real machine.
-pub const LIMIT_BYTES: u64 = 1024 * MIB;
+pub(crate) const LIMIT_BYTES: u64 = 1024 * MIB;
 const MARK_BYTES: u64 = LIMIT_BYTES / 2;
 /// What a node uses without any state.
 const IDLE_BYTES: u64 = 40 * MIB;
@@ -15,7 +15,7 @@ const IDLE_BYTES: u64 = 40 * MIB;
 /// A way in which memory is short. The clients of a run store too little to fill it, so the
 /// simulator adds to the count or to the measured use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Pressure {
+pub(crate) enum Pressure {
     /// Sessions fill all nodes to the mark.
     AtMark,
     /// Queues have also taken the room above the mark, except what is kept for connected
@@ -26,14 +26,14 @@ pub enum Pressure {
 }
 
 #[derive(Default)]
-pub struct Memory(Mutex<Option<Pressure>>);
+pub(crate) struct Memory(Mutex<Option<Pressure>>);
 
 impl Memory {
-    pub fn set_pressure(&self, pressure: Option<Pressure>) {
+    pub(crate) fn set_pressure(&self, pressure: Option<Pressure>) {
         *self.0.lock() = pressure;
     }
 
-    pub fn measure(&self, node: usize, stored: &mut Footprint) -> MemoryUse {
+    pub(crate) fn measure(&self, node: usize, stored: &mut Footprint) -> MemoryUse {
         let mut other_bytes = IDLE_BYTES;
         match *self.0.lock() {
             Some(Pressure::AtMark) => stored.sessions += MARK_BYTES,

@@ -28,7 +28,7 @@ const RESEND_MS_MAX: u64 = 400;
 
 /// One direction of the link between two nodes.
 #[derive(Debug, Clone, Copy)]
-pub struct Direction {
+pub(crate) struct Direction {
     /// Whether all traffic is blocked.
     pub cut: bool,
     pub delay_ms: (u64, u64),
@@ -41,7 +41,7 @@ pub struct Direction {
 
 /// What a firewall in front of the receiver answers with a reset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Firewall {
+pub(crate) enum Firewall {
     /// Every packet. The sender sees resets and refusals, and the receiver only silence.
     Packets,
     /// The connections that the sender opens, as a proxy does that has stopped. The receiver's own
@@ -61,7 +61,7 @@ impl Default for Direction {
     }
 }
 
-pub struct Network {
+pub(crate) struct Network {
     inner: RefCell<Inner>,
 }
 
@@ -152,7 +152,7 @@ impl Wake for Readable {
     }
 }
 
-pub fn address(node: usize) -> SocketAddr {
+pub(crate) fn address(node: usize) -> SocketAddr {
     SocketAddr::from(([10, 0, 0, u8::try_from(node + 1).unwrap_or(u8::MAX)], 7_000))
 }
 
@@ -164,7 +164,7 @@ fn node_of(address: SocketAddr) -> usize {
 }
 
 impl Network {
-    pub fn new(nodes: usize, rng: StdRng) -> Self {
+    pub(crate) fn new(nodes: usize, rng: StdRng) -> Self {
         let inner = Inner {
             rng,
             now_ms: 0,
@@ -185,17 +185,22 @@ impl Network {
         }
     }
 
-    pub fn set_turn(&self, node: usize) {
+    pub(crate) fn set_turn(&self, node: usize) {
         self.inner.borrow_mut().turn = node;
     }
 
-    pub fn change_direction(&self, from: usize, to: usize, change: impl FnOnce(&mut Direction)) {
+    pub(crate) fn change_direction(
+        &self,
+        from: usize,
+        to: usize,
+        change: impl FnOnce(&mut Direction),
+    ) {
         let inner = &mut *self.inner.borrow_mut();
         let at = from * inner.nodes + to;
         change(&mut inner.directions[at]);
     }
 
-    pub fn heal(&self) {
+    pub(crate) fn heal(&self) {
         self.inner
             .borrow_mut()
             .directions
@@ -203,27 +208,27 @@ impl Network {
     }
 
     /// Whether one direction between two nodes, or both, is cut or has a firewall.
-    pub fn is_cut(&self, a: usize, b: usize) -> bool {
+    pub(crate) fn is_cut(&self, a: usize, b: usize) -> bool {
         let inner = self.inner.borrow();
         [inner.direction(a, b), inner.direction(b, a)]
             .iter()
             .any(|direction| direction.cut || direction.firewall.is_some())
     }
 
-    pub fn totals(&self) -> (u64, u64) {
+    pub(crate) fn totals(&self) -> (u64, u64) {
         let inner = self.inner.borrow();
         (inner.bytes, inner.connects)
     }
 
     /// The frames that the nodes have sent to each other.
     #[cfg(test)]
-    pub fn frames(&self) -> u64 {
+    pub(crate) fn frames(&self) -> u64 {
         self.inner.borrow().frames
     }
 
     /// Removes a node's process. With `closes`, its kernel closes its connections. Otherwise its
     /// peers get no signal.
-    pub fn process_gone(&self, node: usize, closes: bool) {
+    pub(crate) fn process_gone(&self, node: usize, closes: bool) {
         let inner = &mut *self.inner.borrow_mut();
         inner
             .listeners
@@ -240,14 +245,14 @@ impl Network {
     }
 
     /// Resets all connections between two nodes.
-    pub fn reset(&self, a: usize, b: usize) {
+    pub(crate) fn reset(&self, a: usize, b: usize) {
         for connection in &mut self.inner.borrow_mut().connections {
             connection.reset |= connection.nodes == [a, b] || connection.nodes == [b, a];
         }
     }
 
     /// Completes the connects and delivers the bytes that are due.
-    pub fn step(&self, now_ms: u64, is_up: impl Fn(usize) -> bool) {
+    pub(crate) fn step(&self, now_ms: u64, is_up: impl Fn(usize) -> bool) {
         let inner = &mut *self.inner.borrow_mut();
         inner.refill_credits(now_ms - inner.now_ms);
         inner.now_ms = now_ms;

@@ -47,15 +47,15 @@ use crate::sim::oracle::removals::Removals;
 use crate::sim::plan::{Feature, Plan};
 
 /// The shards of a plan that has several. With `meta`, each of three nodes then leads one group.
-pub const SHARDS: u16 = 2;
+pub(crate) const SHARDS: u16 = 2;
 /// The voters of a group. Further members are learners.
-pub const VOTERS_MAX: usize = 5;
-pub const ZONES: usize = 3;
+pub(crate) const VOTERS_MAX: usize = 5;
+pub(crate) const ZONES: usize = 3;
 /// Time limit of a graceful shutdown, on the node's own clock.
 const STOP_MAX: Duration = Duration::from_secs(12);
 
 /// A machine: its disk, its clock and, while it runs, its process.
-pub struct SimNode {
+pub(crate) struct SimNode {
     pub index: usize,
     pub name: String,
     pub shards: u16,
@@ -102,7 +102,7 @@ fn previous_protocol() -> Protocol {
 }
 
 /// Why a process ends by itself.
-pub enum Exit {
+pub(crate) enum Exit {
     /// It must start again to go on with a refill.
     Restart(String),
     Failure(String),
@@ -138,7 +138,7 @@ struct Process {
 }
 
 impl SimNode {
-    pub fn new(index: usize, plan: &Plan) -> Self {
+    pub(crate) fn new(index: usize, plan: &Plan) -> Self {
         Self {
             index,
             name: format!("node-{index}"),
@@ -175,19 +175,19 @@ impl SimNode {
         }
     }
 
-    pub fn id(&self) -> NodeId {
+    pub(crate) fn id(&self) -> NodeId {
         crate::cluster::node_id(&self.name)
     }
 
-    pub fn zone(&self) -> usize {
+    pub(crate) fn zone(&self) -> usize {
         self.index % ZONES
     }
 
-    pub fn is_running(&self) -> bool {
+    pub(crate) fn is_running(&self) -> bool {
         self.process.is_some()
     }
 
-    pub fn is_paused(&self, now_ms: u64) -> bool {
+    pub(crate) fn is_paused(&self, now_ms: u64) -> bool {
         now_ms < self.paused_until_ms
     }
 
@@ -201,7 +201,7 @@ impl SimNode {
     ///
     /// # Errors
     /// The reason that the start failed.
-    pub fn start(
+    pub(crate) fn start(
         &mut self,
         nodes: usize,
         setup: &Setup,
@@ -348,7 +348,7 @@ impl SimNode {
     }
 
     /// Advances the node by `ms` of simulated time, adjusted for its clock drift.
-    pub fn turn(&mut self, net: &Network, ms: u64, now_ms: u64) {
+    pub(crate) fn turn(&mut self, net: &Network, ms: u64, now_ms: u64) {
         let ms_i = i64::try_from(ms).unwrap_or(0);
         self.drift_carry += ms_i * self.drift_ppm;
         let extra = self.drift_carry / 1_000_000;
@@ -375,7 +375,7 @@ impl SimNode {
     }
 
     /// Pauses the process like SIGSTOP. Its clocks keep running.
-    pub fn pause(&mut self, now_ms: u64, for_ms: u64) {
+    pub(crate) fn pause(&mut self, now_ms: u64, for_ms: u64) {
         if !self.is_paused(now_ms) {
             self.paused_until_ms = now_ms + for_ms;
             self.missed_ms += for_ms;
@@ -383,7 +383,7 @@ impl SimNode {
     }
 
     /// Moves the wall clock by `by_ms`.
-    pub fn jump(&mut self, by_ms: i64) {
+    pub(crate) fn jump(&mut self, by_ms: i64) {
         self.wall_ahead_ms += by_ms;
         if let Some(turn) = self
             .process
@@ -395,7 +395,7 @@ impl SimNode {
     }
 
     /// Kills the process immediately.
-    pub fn crash(&mut self, net: &Network, rng: &mut StdRng, power_lost: bool) {
+    pub(crate) fn crash(&mut self, net: &Network, rng: &mut StdRng, power_lost: bool) {
         let Some(process) = self.process.take() else {
             return;
         };
@@ -415,13 +415,13 @@ impl SimNode {
     }
 
     /// Replaces the disk with an empty one.
-    pub fn lose_disk(&mut self) {
+    pub(crate) fn lose_disk(&mut self) {
         self.disk = self.disk.replacement();
         self.stored_terms.fill(0);
     }
 
     /// Starts a graceful shutdown.
-    pub fn begin_stop(&mut self, net: &Network) {
+    pub(crate) fn begin_stop(&mut self, net: &Network) {
         self.within(net, async |running| {
             if running.stopping.is_some() {
                 return;
@@ -433,13 +433,13 @@ impl SimNode {
         });
     }
 
-    pub fn is_stopping(&self) -> bool {
+    pub(crate) fn is_stopping(&self) -> bool {
         self.process
             .as_ref()
             .is_some_and(|process| process.stopping.is_some())
     }
 
-    pub fn is_stopped(&self) -> bool {
+    pub(crate) fn is_stopped(&self) -> bool {
         self.process.as_ref().is_some_and(|process| {
             process
                 .stopping
@@ -449,22 +449,22 @@ impl SimNode {
     }
 
     /// Whether its memory admits a socket, as a listener asks. `None` without a memory monitor.
-    pub fn admit_socket(&self) -> Option<bool> {
+    pub(crate) fn admit_socket(&self) -> Option<bool> {
         let process = self.memory.as_ref().and(self.process.as_ref())?;
         Some(process.node.memory_admission().admit_socket())
     }
 
-    pub fn has_memory_to_be_ready(&self) -> Option<bool> {
+    pub(crate) fn has_memory_to_be_ready(&self) -> Option<bool> {
         let node = &self.process.as_ref()?.node;
         Some(node.memory_admission().unready_since_ms().is_none())
     }
 
     /// Accepts a client connection on the listener without a mount point.
-    pub fn accept(&mut self, net: &Network, client: u16) -> Option<Rc<RefCell<Pipe>>> {
+    pub(crate) fn accept(&mut self, net: &Network, client: u16) -> Option<Rc<RefCell<Pipe>>> {
         self.accept_on("sim", net, client)
     }
 
-    pub fn accept_on(
+    pub(crate) fn accept_on(
         &mut self,
         listener: &str,
         net: &Network,
@@ -499,7 +499,7 @@ impl SimNode {
     }
 
     /// Starts a task in the node's process, with which it ends.
-    pub fn spawn<F: Future<Output = ()> + 'static>(
+    pub(crate) fn spawn<F: Future<Output = ()> + 'static>(
         &mut self,
         net: &Network,
         task: impl FnOnce(Arc<ServerContext>) -> F,
@@ -510,7 +510,7 @@ impl SimNode {
     }
 
     /// Whether its metric has counted a report that it could not store since the last call.
-    pub fn has_lost_report(&mut self) -> bool {
+    pub(crate) fn has_lost_report(&mut self) -> bool {
         self.process.as_mut().is_some_and(|process| {
             let metrics = &process.node.metrics.own;
             let count = metrics.addon_messages_not_stored_total.get();
@@ -518,24 +518,24 @@ impl SimNode {
         })
     }
 
-    pub fn is_ready(&self) -> bool {
+    pub(crate) fn is_ready(&self) -> bool {
         self.query(Cluster::is_ready).unwrap_or(false)
     }
 
     /// Whether it runs, and knows the cluster version of this release.
-    pub fn has_newest_version(&self) -> bool {
+    pub(crate) fn has_newest_version(&self) -> bool {
         self.query(Cluster::cluster_version) == Some(Protocol::default().max)
     }
 
     /// Whether its process has been ready since it started.
-    pub fn has_been_ready(&self) -> bool {
+    pub(crate) fn has_been_ready(&self) -> bool {
         self.process
             .as_ref()
             .is_some_and(|process| process.cluster.has_been_ready())
     }
 
     /// Whether this incarnation of the node may serve clients now.
-    pub fn serves_as(&self, incarnation: u64) -> bool {
+    pub(crate) fn serves_as(&self, incarnation: u64) -> bool {
         !self.is_stopping()
             && self
                 .query(|cluster| cluster.incarnation() == incarnation && !cluster.is_stale())
@@ -543,12 +543,12 @@ impl SimNode {
     }
 
     /// Whether it reads nothing from its clients, because it may lack acknowledged commands.
-    pub fn is_stale(&self) -> bool {
+    pub(crate) fn is_stale(&self) -> bool {
         self.query(Cluster::is_stale).unwrap_or(true)
     }
 
     /// Whether the node is ready and all groups have their full number of voters.
-    pub fn is_filled(&self, nodes: usize) -> bool {
+    pub(crate) fn is_filled(&self, nodes: usize) -> bool {
         let is_empty_replica = self
             .process
             .as_ref()
@@ -565,26 +565,26 @@ impl SimNode {
     }
 
     /// Whether this node counts `id` as a voter of the group.
-    pub fn has_voter(&self, group: u16, id: NodeId) -> bool {
+    pub(crate) fn has_voter(&self, group: u16, id: NodeId) -> bool {
         self.query(Cluster::status).is_some_and(|status| {
             let group = status.groups.get(usize::from(group));
             group.is_some_and(|it| it.voters.contains(&id))
         })
     }
 
-    pub fn waiting_for(&self) -> Option<String> {
+    pub(crate) fn waiting_for(&self) -> Option<String> {
         self.query(Cluster::status)
             .and_then(|status| status.waiting_for)
             .map(|(reason, _)| reason)
     }
 
-    pub fn exit(&self) -> Option<Exit> {
+    pub(crate) fn exit(&self) -> Option<Exit> {
         let storage = &self.process.as_ref()?.storage;
         Exit::of(storage, storage.failure().or(self.query(Cluster::failure)?))
     }
 
     /// Whether an empty replica stands in for the damaged one of a group.
-    pub fn is_quarantined(&self, group: u16) -> bool {
+    pub(crate) fn is_quarantined(&self, group: u16) -> bool {
         let damage = self
             .process
             .as_ref()
@@ -592,7 +592,7 @@ impl SimNode {
         damage.is_some_and(|damage| damage.affects(group))
     }
 
-    pub fn read<R>(&self, shard: ShardId, read: impl FnOnce(&State) -> R) -> Option<R> {
+    pub(crate) fn read<R>(&self, shard: ShardId, read: impl FnOnce(&State) -> R) -> Option<R> {
         self.query(|cluster| {
             cluster.read(shard, |state| {
                 crate::sim::machine::segments::inspecting(|| read(state))
@@ -602,23 +602,23 @@ impl SimNode {
     }
 
     /// The record of cluster events in its replica.
-    pub fn event_record(&self) -> Option<Arc<cluster_events::Record>> {
+    pub(crate) fn event_record(&self) -> Option<Arc<cluster_events::Record>> {
         self.query(|cluster| cluster_events::ClusterEvents::default().record(cluster))
     }
 
     /// The other nodes that are alive in its replica of `meta`.
     #[cfg(test)]
-    pub fn peers(&self) -> Vec<NodeId> {
+    pub(crate) fn peers(&self) -> Vec<NodeId> {
         self.query(Cluster::peers).unwrap_or_default()
     }
 
-    pub fn leads(&self, shard: ShardId) -> bool {
+    pub(crate) fn leads(&self, shard: ShardId) -> bool {
         self.query(|cluster| cluster.leads(shard)).unwrap_or(false)
     }
 
     /// The indexes of the groups that it leads.
     #[cfg(test)]
-    pub fn led_groups(&self) -> Vec<u16> {
+    pub(crate) fn led_groups(&self) -> Vec<u16> {
         let groups = self
             .query(Cluster::status)
             .map(|status| status.groups)
@@ -630,7 +630,7 @@ impl SimNode {
             .collect()
     }
 
-    pub fn pending(&self) -> usize {
+    pub(crate) fn pending(&self) -> usize {
         self.query(|cluster| {
             (0..cluster.shards())
                 .map(|shard| cluster.pending(ShardId(shard)))
@@ -640,7 +640,7 @@ impl SimNode {
     }
 
     /// The term, applied index and snapshot index of each group.
-    pub fn groups(&self) -> Vec<(u64, u64, u64)> {
+    pub(crate) fn groups(&self) -> Vec<(u64, u64, u64)> {
         let status = self.query(Cluster::status);
         status.map_or_else(Vec::new, |s| {
             s.groups
@@ -651,7 +651,7 @@ impl SimNode {
     }
 
     /// Starts transferring the leadership of all groups that this node leads.
-    pub fn transfer_leadership(&mut self, net: &Network) {
+    pub(crate) fn transfer_leadership(&mut self, net: &Network) {
         self.within(net, async |running| {
             let cluster = running.cluster.clone();
             actix_rt::spawn(async move {
@@ -661,7 +661,7 @@ impl SimNode {
     }
 
     /// Starts transferring the leadership of a shard to this node.
-    pub fn take_leadership(&mut self, net: &Network, shard: ShardId) {
+    pub(crate) fn take_leadership(&mut self, net: &Network, shard: ShardId) {
         let name = self.name.clone();
         self.within(net, async |running| {
             let cluster = running.cluster.clone();
@@ -674,7 +674,7 @@ impl SimNode {
     }
 
     /// Starts removing another node from the cluster. The caller retries if needed.
-    pub fn remove_member(&mut self, net: &Network, gone: NodeId) {
+    pub(crate) fn remove_member(&mut self, net: &Network, gone: NodeId) {
         self.within(net, async |running| {
             let cluster = running.cluster.clone();
             actix_rt::spawn(async move {
@@ -783,7 +783,7 @@ async fn assemble(
         .connect(Box::<SupervisorMailbox>::new(supervisor));
     let hooks: Arc<dyn Hooks> = Arc::new(NodeHooks(Arc::clone(&node)));
     let disk = DiskMonitor::new(Arc::clone(&node), Arc::clone(&storage));
-    let cluster = Cluster::start_in_zone(cluster_settings, zone, storage, Arc::clone(&hooks))
+    let cluster = Cluster::start(cluster_settings, zone, storage, Arc::clone(&hooks))
         .await
         .map_err(|e| e.to_string())?;
     node.connect_cluster(cluster.clone());

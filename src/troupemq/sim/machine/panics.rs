@@ -10,7 +10,7 @@ thread_local! {
 }
 
 /// Starts recording, and forgets this thread's earlier panics.
-pub fn record() {
+pub(crate) fn record() {
     static HOOK: Once = Once::new();
     HOOK.call_once(|| {
         let previous = panic::take_hook();
@@ -28,7 +28,7 @@ pub fn record() {
 }
 
 /// The place and message of this thread's first panic since the last call.
-pub fn take() -> Option<String> {
+pub(crate) fn take() -> Option<String> {
     FIRST.take()
 }
 

@@ -11,7 +11,7 @@ use bytes::BytesMut;
 use crate::actor::Transport;
 
 #[derive(Default)]
-pub struct Pipe {
+pub(crate) struct Pipe {
     to_node: BytesMut,
     to_client: BytesMut,
     /// The node closed its side, or its process is gone.
@@ -21,25 +21,25 @@ pub struct Pipe {
 }
 
 /// The node's end.
-pub struct NodeEnd(pub Rc<RefCell<Pipe>>);
+pub(crate) struct NodeEnd(pub Rc<RefCell<Pipe>>);
 
 impl Pipe {
-    pub fn new() -> Rc<RefCell<Self>> {
+    pub(crate) fn new() -> Rc<RefCell<Self>> {
         Rc::default()
     }
 
-    pub fn send(&mut self, bytes: &[u8]) {
+    pub(crate) fn send(&mut self, bytes: &[u8]) {
         self.to_node.extend_from_slice(bytes);
         self.wake();
     }
 
-    pub fn close(&mut self) {
+    pub(crate) fn close(&mut self) {
         self.client_closed = true;
         self.wake();
     }
 
     /// Takes the bytes that the node has written since the last call.
-    pub fn take(&mut self) -> BytesMut {
+    pub(crate) fn take(&mut self) -> BytesMut {
         self.to_client.split()
     }
 

@@ -22,7 +22,7 @@ thread_local! {
 }
 
 /// Runs a check of the simulator, which sees the true values and reports no damage to the node.
-pub fn inspecting<R>(check: impl FnOnce() -> R) -> R {
+pub(crate) fn inspecting<R>(check: impl FnOnce() -> R) -> R {
     let before = IS_INSPECTING.replace(true);
     let result = check();
     IS_INSPECTING.set(before);
@@ -31,7 +31,7 @@ pub fn inspecting<R>(check: impl FnOnce() -> R) -> R {
 
 /// How much of a group one fault damages.
 #[derive(Clone, Copy)]
-pub enum Extent {
+pub(crate) enum Extent {
     Record,
     Segment,
     All,
@@ -49,7 +49,7 @@ struct Placed {
 
 /// The segments of one group.
 #[derive(Default)]
-pub struct Segments {
+pub(crate) struct Segments {
     placed: BTreeMap<Vec<u8>, Placed>,
     written_bytes: u64,
     /// What the running process has found.
@@ -58,7 +58,7 @@ pub struct Segments {
 }
 
 impl Segments {
-    pub fn add(&mut self, record: &NewRecord) {
+    pub(crate) fn add(&mut self, record: &NewRecord) {
         self.placed.remove(&record.key);
         if let Some(copy) = &record.copy {
             let segment = self.written_bytes / SEGMENT_BYTES;
@@ -79,13 +79,13 @@ impl Segments {
     }
 
     /// Forgets the records that `is_stored` denies.
-    pub fn retain(&mut self, is_stored: impl Fn(&[u8], &[u8]) -> bool) {
+    pub(crate) fn retain(&mut self, is_stored: impl Fn(&[u8], &[u8]) -> bool) {
         self.placed
             .retain(|key, placed| is_stored(key, &placed.value));
     }
 
     /// Damages only messages from the log entries up to `through`. Returns how many.
-    pub fn damage(&mut self, rng: &mut StdRng, extent: Extent, through: u64) -> u64 {
+    pub(crate) fn damage(&mut self, rng: &mut StdRng, extent: Extent, through: u64) -> u64 {
         let held: Vec<&mut Placed> = self
             .placed
             .values_mut()
@@ -108,7 +108,7 @@ impl Segments {
             .sum()
     }
 
-    pub fn has_damage(&self) -> bool {
+    pub(crate) fn has_damage(&self) -> bool {
         self.placed.values().any(|placed| placed.is_damaged)
     }
 
@@ -116,14 +116,14 @@ impl Segments {
         self.placed.get(key).filter(|placed| placed.value == value)
     }
 
-    pub fn summary(&self, key: &[u8], value: &[u8]) -> Option<Vec<u8>> {
+    pub(crate) fn summary(&self, key: &[u8], value: &[u8]) -> Option<Vec<u8>> {
         self.of(key, value)
             .map(|placed| placed.summary.clone())
             .filter(|summary| !summary.is_empty())
     }
 
     /// Fails for a damaged record, which the process then knows.
-    pub fn verify(&self, key: &[u8], value: &[u8]) -> Result<(), StorageError> {
+    pub(crate) fn verify(&self, key: &[u8], value: &[u8]) -> Result<(), StorageError> {
         let Some(placed) = self
             .of(key, value)
             .filter(|placed| placed.is_damaged && !IS_INSPECTING.get())
@@ -142,7 +142,7 @@ impl Segments {
     }
 
     /// Returns whether the copy is the record's true value.
-    pub fn repair(&mut self, key: &[u8], copy: &[u8]) -> bool {
+    pub(crate) fn repair(&mut self, key: &[u8], copy: &[u8]) -> bool {
         let Some(placed) = self
             .placed
             .get_mut(key)

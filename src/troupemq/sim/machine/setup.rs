@@ -7,7 +7,7 @@ use crate::sim::clients::workload::{BY_PUBLISHER, BY_TOPIC, TENANTS, tenant_pref
 use crate::sim::machine::memory;
 use crate::sim::plan::{Feature, MIB, Plan, QueueLimits};
 
-pub struct Setup {
+pub(crate) struct Setup {
     /// The built-in configuration, with the plan's queues and all lifecycle events.
     pub settings: Settings,
     /// Has the mount point, and the strategies of shared subscriptions.
@@ -17,7 +17,7 @@ pub struct Setup {
 }
 
 impl Setup {
-    pub fn new(plan: &Plan) -> Self {
+    pub(crate) fn new(plan: &Plan) -> Self {
         let config = Schema::new()
             .parse(file(plan).as_bytes(), "config.xml", &|_| None)
             .expect("the configuration of a plan");

@@ -16,7 +16,7 @@ struct Event {
 }
 
 #[derive(Default)]
-pub struct ClusterEvents {
+pub(crate) struct ClusterEvents {
     /// Each event with its packet identifier. The first may follow events from before the SUBACK.
     received: Vec<(Event, u16)>,
     /// The last change of each node.
@@ -53,13 +53,13 @@ impl ClusterEvents {
     }
 
     /// Whether the events up to this sequence number have arrived, from the first one on.
-    pub fn has_all(&self, sequence: u64) -> bool {
+    pub(crate) fn has_all(&self, sequence: u64) -> bool {
         let last = self.received.last();
         last.is_none_or(|(event, _)| event.sequence == sequence)
     }
 
     /// All members must be running.
-    pub fn at_rest(&self) -> Result<(), String> {
+    pub(crate) fn at_rest(&self) -> Result<(), String> {
         match self.nodes.iter().find(|(_, kind)| is_out(kind)) {
             Some((node, kind)) => Err(format!("{node} runs, but its last event is {kind}")),
             None => Ok(()),
@@ -67,7 +67,7 @@ impl ClusterEvents {
     }
 
     #[cfg(test)]
-    pub fn count(&self, kind: &str) -> usize {
+    pub(crate) fn count(&self, kind: &str) -> usize {
         let all = self.received.iter();
         all.filter(|(event, _)| event.kind == kind).count()
     }

@@ -26,7 +26,7 @@ pub(super) fn is_for_room(reason: &str) -> bool {
 
 /// A stored queue as `troupemq queues` lists it.
 #[derive(Clone, Copy)]
-pub struct QueueView {
+pub(crate) struct QueueView {
     pub messages: usize,
     /// Always true for a shared subscription.
     pub is_connected: bool,

@@ -8,7 +8,7 @@ use troupemq_core::signal::shortage::Shortage;
 use troupemq_core::signal::{Receiver, Signal};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Loss {
+pub(crate) enum Loss {
     /// The message was dropped or has expired for the client with this id.
     Undelivered(usize, String),
     /// The message or Will with this label was not retained for lack of disk space or memory.
@@ -18,11 +18,11 @@ pub enum Loss {
 }
 
 #[derive(Default)]
-pub struct Losses(Mutex<Vec<Loss>>);
+pub(crate) struct Losses(Mutex<Vec<Loss>>);
 
 impl Losses {
     /// The losses whose reports the node has stored or given up since the last call.
-    pub fn take(&self) -> Vec<Loss> {
+    pub(crate) fn take(&self) -> Vec<Loss> {
         std::mem::take(&mut self.0.lock())
     }
 }

@@ -45,11 +45,11 @@ fn queue_name(profile: &Profile) -> &str {
 
 impl Oracle {
     /// Records that memory is short from now on.
-    pub fn memory_taken(&mut self, pressure: Pressure, now_ms: u64) {
+    pub(crate) fn memory_taken(&mut self, pressure: Pressure, now_ms: u64) {
         self.shortages.memory_taken(pressure, now_ms);
     }
 
-    pub fn memory_freed(&mut self, now_ms: u64) {
+    pub(crate) fn memory_freed(&mut self, now_ms: u64) {
         self.shortages.memory_freed(now_ms);
     }
 
@@ -76,7 +76,7 @@ impl Oracle {
 
     /// Checks a CONNACK with Quota exceeded. `is_new` means that the client may have no stored
     /// session.
-    pub fn session_refused(&mut self, client: usize, is_new: bool, now_ms: u64) {
+    pub(crate) fn session_refused(&mut self, client: usize, is_new: bool, now_ms: u64) {
         let (profile, sent_ms) = (&self.profiles[client], self.connect_ms(client));
         let is_stored = profile
             .ending_queue
@@ -92,7 +92,7 @@ impl Oracle {
     }
 
     /// Checks whether a node has taken a new socket, and whether it is ready as far as its memory goes.
-    pub fn check_admission(&mut self, node: usize, is_admitting: bool, now_ms: u64) {
+    pub(crate) fn check_admission(&mut self, node: usize, is_admitting: bool, now_ms: u64) {
         let own = Pressure::OnNode(node);
         if is_admitting && self.shortages.known_pressure(now_ms) == Some(own) {
             self.fail(format!("node {node} takes clients without memory"));
@@ -163,7 +163,7 @@ impl Oracle {
     }
 
     /// Records that a client is connected to a healthy cluster.
-    pub fn client_served(&mut self, client: usize, now_ms: u64) {
+    pub(crate) fn client_served(&mut self, client: usize, now_ms: u64) {
         let name = queue_name(&self.profiles[client]);
         let queue = self.low_memory.queues.entry(name.to_owned()).or_default();
         let from_ms = std::mem::replace(&mut queue.served_ms, now_ms);

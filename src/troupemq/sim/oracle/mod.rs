@@ -59,14 +59,14 @@ use cluster_events::ClusterEvents;
 use delivery::Deliveries;
 use expired::Expiries;
 use grace::Graces;
-pub use grace::QueueView;
+pub(crate) use grace::QueueView;
 use key_order::KeyOrders;
 use last_value::LastValues;
 use lifecycle::Lifecycles;
 use lifetime::Lifetimes;
 use low_memory::LowMemory;
 use presence::Presences;
-pub use responsiveness::Request;
+pub(crate) use responsiveness::Request;
 use responsiveness::Responsiveness;
 use retained::Retained;
 use shortages::Shortages;
@@ -75,7 +75,7 @@ use will::Wills;
 
 /// How a connection ended, as its client sees it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Ending {
+pub(crate) enum Ending {
     Disconnect,
     /// Closed without DISCONNECT.
     Abort,
@@ -87,7 +87,7 @@ pub enum Ending {
 
 /// A message that was published, or is about to be.
 #[derive(Debug, Clone)]
-pub struct Published {
+pub(crate) struct Published {
     pub publisher: usize,
     /// Which of the publisher's sessions sent it. Order holds only within a session.
     pub session: usize,
@@ -106,7 +106,7 @@ pub struct Published {
     pub acked_ms: Option<u64>,
 }
 
-pub struct Oracle {
+pub(crate) struct Oracle {
     pub trace: Trace,
     pub coverage: Coverage,
     /// The first violation found.
@@ -145,7 +145,7 @@ pub struct Oracle {
 }
 
 impl Oracle {
-    pub fn new(trace: Trace, plan: Rc<Plan>, profiles: Vec<Profile>, nodes: usize) -> Self {
+    pub(crate) fn new(trace: Trace, plan: Rc<Plan>, profiles: Vec<Profile>, nodes: usize) -> Self {
         Self {
             trace,
             coverage: Coverage::default(),
@@ -179,22 +179,22 @@ impl Oracle {
         }
     }
 
-    pub fn fail(&mut self, what: String) {
+    pub(crate) fn fail(&mut self, what: String) {
         if self.failure.is_none() {
             self.failure = Some(what);
         }
     }
 
-    pub fn name(&self, client: usize) -> &str {
+    pub(crate) fn name(&self, client: usize) -> &str {
         &self.profiles[client].id
     }
 
-    pub fn message_created(&mut self, message: Published) -> usize {
+    pub(crate) fn message_created(&mut self, message: Published) -> usize {
         self.messages.push(message);
         self.messages.len() - 1
     }
 
-    pub fn message_sent(&mut self, message: usize, now_ms: u64) -> Published {
+    pub(crate) fn message_sent(&mut self, message: usize, now_ms: u64) -> Published {
         let published = &mut self.messages[message];
         published.sends += 1;
         if published.sends == 1 {
@@ -223,7 +223,7 @@ impl Oracle {
     }
 
     /// Records a PUBACK or PUBREC.
-    pub fn acknowledged(&mut self, message: usize, code: ReasonCode, now_ms: u64) {
+    pub(crate) fn acknowledged(&mut self, message: usize, code: ReasonCode, now_ms: u64) {
         if code.is_error() {
             self.coverage.hit("messages refused");
             if code == ReasonCode::QuotaExceeded {
@@ -263,20 +263,20 @@ impl Oracle {
         }
     }
 
-    pub fn refused_by_node(&mut self, node: usize, message: usize, now_ms: u64) {
+    pub(crate) fn refused_by_node(&mut self, node: usize, message: usize, now_ms: u64) {
         self.trace
             .record(now_ms, format_args!("node {node} refuses m{message}"));
         self.deliveries.refused(message);
     }
 
     /// Records that a node's metric has counted a report that it could not store.
-    pub fn report_not_stored(&mut self, node: usize, now_ms: u64) {
+    pub(crate) fn report_not_stored(&mut self, node: usize, now_ms: u64) {
         self.trace
             .record(now_ms, format_args!("node {node} cannot store a report"));
         self.unreported.counted(node, now_ms);
     }
 
-    pub fn lost_at_node(&mut self, node: usize, loss: Loss, now_ms: u64) {
+    pub(crate) fn lost_at_node(&mut self, node: usize, loss: Loss, now_ms: u64) {
         self.trace
             .record(now_ms, format_args!("node {node} has raised {loss:?}"));
         match loss {
@@ -305,7 +305,7 @@ impl Oracle {
     }
 
     /// Records that a node has started, or has installed a snapshot.
-    pub fn state_loaded(&mut self, node: usize, now_ms: u64) {
+    pub(crate) fn state_loaded(&mut self, node: usize, now_ms: u64) {
         self.last_values.state_loaded(node, now_ms);
     }
 
@@ -315,20 +315,20 @@ impl Oracle {
         }
     }
 
-    pub fn removed(&mut self, key: RemovalKey, removed: Removed) {
+    pub(crate) fn removed(&mut self, key: RemovalKey, removed: Removed) {
         if let Err(what) = self.accounts.removed(key, removed) {
             self.fail(what);
         }
     }
 
-    pub fn connect_sent(&mut self, client: usize, now_ms: u64) {
+    pub(crate) fn connect_sent(&mut self, client: usize, now_ms: u64) {
         self.accounts
             .connecting(client, &self.profiles[client], now_ms);
         self.lifecycles.connect_sent(client);
         self.session_requested(client, now_ms);
     }
 
-    pub fn connected(
+    pub(crate) fn connected(
         &mut self,
         (client, node): (usize, usize),
         will: Option<usize>,
@@ -370,7 +370,7 @@ impl Oracle {
         self.wills.connected(will);
     }
 
-    pub fn ended(&mut self, client: usize, will: Option<usize>, how: Ending, now_ms: u64) {
+    pub(crate) fn ended(&mut self, client: usize, will: Option<usize>, how: Ending, now_ms: u64) {
         if how == Ending::Takeover {
             self.coverage.hit("takeovers");
         }
@@ -397,19 +397,19 @@ impl Oracle {
         }
     }
 
-    pub fn puback_sent(&mut self, client: usize, packet_id: u16) {
+    pub(crate) fn puback_sent(&mut self, client: usize, packet_id: u16) {
         if let Some(keys) = self.key_orders.of(&self.profiles[client]) {
             keys.acknowledged(client, packet_id);
         }
     }
 
     /// From now on, checks that the other nodes' clients are served whatever the `slow` nodes do.
-    pub fn expect_service(&mut self, slow: Vec<usize>, now_ms: u64) {
+    pub(crate) fn expect_service(&mut self, slow: Vec<usize>, now_ms: u64) {
         self.responsiveness = Some(Responsiveness::new(slow, now_ms));
     }
 
     /// Checks a request that has no response yet.
-    pub fn waits(&mut self, client: usize, node: usize, request: Request, now_ms: u64) {
+    pub(crate) fn waits(&mut self, client: usize, node: usize, request: Request, now_ms: u64) {
         if let Some(Err(what)) = self
             .responsiveness
             .as_mut()
@@ -420,7 +420,7 @@ impl Oracle {
     }
 
     /// Records that a node has closed a connection that its client still used.
-    pub fn closed_by(&mut self, client: usize, node: usize) {
+    pub(crate) fn closed_by(&mut self, client: usize, node: usize) {
         match self
             .responsiveness
             .as_ref()
@@ -432,13 +432,13 @@ impl Oracle {
         }
     }
 
-    pub fn subscribing(&mut self, client: usize, node: usize, now_ms: u64) {
+    pub(crate) fn subscribing(&mut self, client: usize, node: usize, now_ms: u64) {
         self.retained
             .subscribing((client, &self.profiles[client]), node, now_ms);
         self.availability.subscribing(client);
     }
 
-    pub fn subscribed(&mut self, client: usize, now_ms: u64) {
+    pub(crate) fn subscribed(&mut self, client: usize, now_ms: u64) {
         self.last_values.subscribed(client);
         if self.profiles[client].persistent {
             self.retained.subscribed(client);
@@ -453,7 +453,7 @@ impl Oracle {
     }
 
     /// Called once a visitor has waited long enough for its retained messages.
-    pub fn visited(&mut self, client: usize, node: usize, now_ms: u64) {
+    pub(crate) fn visited(&mut self, client: usize, node: usize, now_ms: u64) {
         self.coverage.hit("retained messages looked at");
         if let Err(what) = self.retained.visited(&self.messages, client, node, now_ms) {
             self.fail(format!("{}: {what}", self.name(client)));
@@ -461,12 +461,12 @@ impl Oracle {
     }
 
     /// Records that a node has a cut link. It may delay retained messages until it catches up.
-    pub fn node_cut_off(&mut self, node: usize, now_ms: u64) {
+    pub(crate) fn node_cut_off(&mut self, node: usize, now_ms: u64) {
         self.retained.node_cut_off(node, now_ms);
     }
 
     /// Records that a node reads nothing from its clients.
-    pub fn node_is_stale(&mut self, node: usize, now_ms: u64) {
+    pub(crate) fn node_is_stale(&mut self, node: usize, now_ms: u64) {
         self.stale_ms[node] = now_ms;
         self.wills.node_is_stale(node, now_ms);
         if let Some(check) = &mut self.responsiveness {
@@ -475,7 +475,7 @@ impl Oracle {
     }
 
     /// Records that a node reads from its clients in the step that began at `since_ms`.
-    pub fn node_serves(&mut self, node: usize, since_ms: u64) {
+    pub(crate) fn node_serves(&mut self, node: usize, since_ms: u64) {
         if let Some(check) = self
             .responsiveness
             .as_mut()
@@ -486,40 +486,45 @@ impl Oracle {
     }
 
     /// Records that a node's process has ended, or begins to stop.
-    pub fn node_ends(&mut self, node: usize, now_ms: u64) {
+    pub(crate) fn node_ends(&mut self, node: usize, now_ms: u64) {
         self.wills.node_ends(node, now_ms);
     }
 
     /// Records that a majority of the voters may be down or still starting.
-    pub fn majority_restarts(&mut self, now_ms: u64) {
+    pub(crate) fn majority_restarts(&mut self, now_ms: u64) {
         self.lifetimes.majority_restarts(now_ms);
     }
 
     /// Records by how much a wall clock is ahead.
-    pub fn clock_read(&mut self, offset_ms: i64) {
+    pub(crate) fn clock_read(&mut self, offset_ms: i64) {
         self.lifetimes.clock_read(offset_ms);
     }
 
-    pub fn clock_stepped(&mut self, now_ms: u64) {
+    pub(crate) fn clock_stepped(&mut self, now_ms: u64) {
         self.lifetimes.clock_stepped(now_ms);
     }
 
     /// Records that other files leave only `spare_bytes` of a volume above its reserve.
-    pub fn space_taken(&mut self, spare_bytes: u64, now_ms: u64) {
+    pub(crate) fn space_taken(&mut self, spare_bytes: u64, now_ms: u64) {
         self.shortages.space_taken(spare_bytes, now_ms);
     }
 
-    pub fn space_freed(&mut self, now_ms: u64) {
+    pub(crate) fn space_freed(&mut self, now_ms: u64) {
         self.shortages.space_freed(now_ms);
     }
 
     /// The client ids and shared subscriptions for `queues_sampled`.
-    pub fn queue_names(&self) -> impl Iterator<Item = &str> {
+    pub(crate) fn queue_names(&self) -> impl Iterator<Item = &str> {
         self.graces.names()
     }
 
     /// `is_healthy` means that no node or link has a fault.
-    pub fn queues_sampled(&mut self, views: &[(String, QueueView)], is_healthy: bool, now_ms: u64) {
+    pub(crate) fn queues_sampled(
+        &mut self,
+        views: &[(String, QueueView)],
+        is_healthy: bool,
+        now_ms: u64,
+    ) {
         self.shortages.sample(is_healthy, now_ms);
         let limit = self.plan.queues.messages_max;
         for (name, view) in views {
@@ -546,12 +551,12 @@ impl Oracle {
         }
     }
 
-    pub fn will_created(&mut self, client: usize, node: usize, delay_s: u32) -> usize {
+    pub(crate) fn will_created(&mut self, client: usize, node: usize, delay_s: u32) -> usize {
         self.wills.created(client, node, delay_s)
     }
 
     /// Checks a message that reached a client's application.
-    pub fn delivered(
+    pub(crate) fn delivered(
         &mut self,
         client: usize,
         node: usize,
@@ -752,13 +757,13 @@ impl Oracle {
 
     /// Whether a receiver's loss of a message was reported on `$expired`, or with `may_drop` on
     /// `$dropped`.
-    pub fn is_reported(&self, message: usize, receiver: &str, may_drop: bool) -> bool {
+    pub(crate) fn is_reported(&self, message: usize, receiver: &str, may_drop: bool) -> bool {
         self.expiries.is_reported(message, receiver)
             || (may_drop && self.deliveries.is_dropped(message, receiver))
     }
 
     #[cfg(test)]
-    pub fn has_received(&self, client: usize, message: usize) -> bool {
+    pub(crate) fn has_received(&self, client: usize, message: usize) -> bool {
         self.deliveries.has_received(client, message)
     }
 
@@ -859,7 +864,7 @@ impl Oracle {
     }
 
     /// Like `at_rest`, for the subscribers of retained messages.
-    pub fn retained_at_rest(&mut self, retained: &[Arc<Message>]) {
+    pub(crate) fn retained_at_rest(&mut self, retained: &[Arc<Message>]) {
         match self
             .answers
             .at_rest(&self.messages, &self.profiles, retained)
@@ -888,7 +893,7 @@ impl Oracle {
     }
 
     /// Checks that nothing is missing. All faults must have ended, and all clients must be idle.
-    pub fn at_rest(&mut self, online: &[usize], run_ms: u64) {
+    pub(crate) fn at_rest(&mut self, online: &[usize], run_ms: u64) {
         let missing = self
             .deliveries
             .at_rest(

@@ -7,11 +7,11 @@ use crate::mqtt::Message;
 use crate::sim::clients::payload;
 
 #[derive(Default)]
-pub struct Refusals(Mutex<Vec<usize>>);
+pub(crate) struct Refusals(Mutex<Vec<usize>>);
 
 impl Refusals {
     /// The numbers of the messages that were refused since the last call.
-    pub fn take(&self) -> Vec<usize> {
+    pub(crate) fn take(&self) -> Vec<usize> {
         std::mem::take(&mut self.0.lock())
     }
 }

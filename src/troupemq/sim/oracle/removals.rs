@@ -9,21 +9,21 @@ use crate::replica::ShardId;
 use troupemq_core::signal::removal::{Removal, RemovalReason};
 
 /// A log entry, a queue and a reason. It is the same on every node.
-pub type RemovalKey = ((ShardId, u64), String, RemovalReason);
+pub(crate) type RemovalKey = ((ShardId, u64), String, RemovalReason);
 
 #[derive(Debug, Default, Clone, Copy)]
-pub struct Removed {
+pub(crate) struct Removed {
     pub messages: u64,
     /// The node has added them to its metrics.
     pub is_counted: bool,
 }
 
 #[derive(Default)]
-pub struct Removals(Mutex<BTreeMap<RemovalKey, Removed>>);
+pub(crate) struct Removals(Mutex<BTreeMap<RemovalKey, Removed>>);
 
 impl Removals {
     /// The removals from replicated queues since the last call.
-    pub fn take(&self) -> BTreeMap<RemovalKey, Removed> {
+    pub(crate) fn take(&self) -> BTreeMap<RemovalKey, Removed> {
         std::mem::take(&mut self.0.lock())
     }
 }

@@ -18,7 +18,7 @@ const UNPAUSED_MS_MAX: u64 = 10_400;
 
 /// A request that has no response yet.
 #[derive(Debug, Clone, Copy)]
-pub struct Request {
+pub(crate) struct Request {
     pub packet: &'static str,
     pub sent_ms: u64,
 }

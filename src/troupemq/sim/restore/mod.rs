@@ -25,7 +25,7 @@ use crate::sim::plan::Plan;
 use crate::sim::world::World;
 use oracle::Ledger;
 use workload::Workload;
-pub use workload::owns;
+pub(crate) use workload::owns;
 
 /// The time limit of each step that runs without faults.
 const STEP_MS_MAX: u64 = 180_000;
@@ -51,7 +51,7 @@ impl Task {
 }
 
 /// The restores of one run.
-pub struct Restores {
+pub(crate) struct Restores {
     workload: Workload,
     backup: Rc<Vec<Item>>,
     ledger: SharedLedger,
@@ -63,7 +63,7 @@ pub struct Restores {
 }
 
 impl Restores {
-    pub fn write_newer(&self, world: &mut World) {
+    pub(crate) fn write_newer(&self, world: &mut World) {
         let workload = self.workload;
         let ledger = Rc::clone(&self.ledger);
         world.complete("the newer data", move |node| async move {
@@ -73,7 +73,7 @@ impl Restores {
         });
     }
 
-    pub fn step(&mut self, world: &mut World) {
+    pub(crate) fn step(&mut self, world: &mut World) {
         let now_ms = world.now_ms;
         if self.task.is_running() {
             self.next_ms = now_ms + PAUSE_MS;
@@ -97,7 +97,7 @@ impl Restores {
     }
 
     /// Restores twice more, each time with another clock skew. All faults must have ended.
-    pub fn finish(&mut self, world: &mut World) {
+    pub(crate) fn finish(&mut self, world: &mut World) {
         world.until("the last restore", STEP_MS_MAX, |_| !self.task.is_running());
         for _ in 0..2 {
             let before = self.ledger.borrow().finished;
@@ -232,7 +232,7 @@ impl World {
 }
 
 /// The messages in the workload's queues, which nothing consumes.
-pub fn queued_count(state: &State) -> usize {
+pub(crate) fn queued_count(state: &State) -> usize {
     let sessions = state
         .stored_sessions()
         .filter(|session| owns(&session.client))

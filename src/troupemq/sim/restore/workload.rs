@@ -30,7 +30,7 @@ const QUEUE_LIMIT: u32 = 100_000;
 const SMALL_EVENTS: u64 = 10;
 
 /// Whether a session, queue, topic or channel is of this workload, and not of the other clients.
-pub fn owns(name: &str) -> bool {
+pub(crate) fn owns(name: &str) -> bool {
     let words = [
         "offline",
         "returned",

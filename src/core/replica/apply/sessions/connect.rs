@@ -98,7 +98,7 @@ impl State {
 
     /// Whether the client id has a session whose last connection was that of another user. A
     /// session without a user name has no owner.
-    pub fn has_other_owner(&self, facts: &ConnectionFacts, now_ms: u64) -> bool {
+    pub(crate) fn has_other_owner(&self, facts: &ConnectionFacts, now_ms: u64) -> bool {
         let session = self.sessions.unexpired(&facts.client_id, now_ms);
         let owner = session
             .and_then(|session| session.facts.username.as_deref())

@@ -160,7 +160,7 @@ fn a_disconnect_names_its_node_from_cluster_version_9() {
         disk.write(&mut bench.state);
         let events = disk.load_whole().outbox_after(Position::default(), 9);
         let last = &*events.last().unwrap().1;
-        assert_matches!(last, OutboxEvent::Lifecycle(it) if it.ended_on() == expected);
+        assert_matches!(last, OutboxEvent::Lifecycle(it) if it.ended_on == expected);
     }
 }
 

@@ -66,7 +66,7 @@ impl FlappingDetector {
         Self(Some(detector), OperatorBans::default())
     }
 
-    pub fn operator_bans(&self) -> &OperatorBans {
+    pub(crate) fn operator_bans(&self) -> &OperatorBans {
         &self.1
     }
 

@@ -73,7 +73,7 @@ impl BanSet {
 
 /// A node's copy of the operators' bans.
 #[derive(Debug, Default)]
-pub struct OperatorBans {
+pub(crate) struct OperatorBans {
     /// Avoids taking the lock for each CONNECT while there are no bans.
     has_bans: AtomicBool,
     /// Whether a client id can be the key of a tenant's session.
@@ -116,7 +116,7 @@ impl ServerContext {
 }
 
 impl OperatorBans {
-    pub fn replace(&self, bans: BanSet) {
+    pub(crate) fn replace(&self, bans: BanSet) {
         self.change(|current| *current = bans);
     }
 

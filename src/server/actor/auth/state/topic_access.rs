@@ -208,7 +208,7 @@ impl ServerContext {
         self.topic_access.authorizer.as_ref()
     }
 
-    pub fn shared_strategy(&self, share: &str) -> SharedStrategy {
+    pub(crate) fn shared_strategy(&self, share: &str) -> SharedStrategy {
         self.topic_access.shared.strategy_of(share)
     }
 

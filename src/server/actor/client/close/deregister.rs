@@ -102,7 +102,7 @@ impl Client {
 
 /// Submits a disconnect, and retries until it is stored. It stops if the node's incarnation ends,
 /// because `NodeDown` then ends its connections.
-pub fn propose(
+pub(crate) fn propose(
     node: Arc<ServerContext>,
     of: &Identity,
     command: Command,

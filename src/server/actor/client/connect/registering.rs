@@ -19,7 +19,7 @@ use crate::signal::Initiator;
 
 /// A registration that the shard accepted. If it is dropped without `take`, the connection is
 /// deregistered.
-pub struct PendingRegistration {
+pub(crate) struct PendingRegistration {
     node: Arc<ServerContext>,
     identity: Identity,
     connection: ConnectionRef,
@@ -28,14 +28,14 @@ pub struct PendingRegistration {
 }
 
 impl PendingRegistration {
-    pub fn session_present(&self) -> bool {
+    pub(crate) fn session_present(&self) -> bool {
         self.registered
             .as_ref()
             .is_some_and(|registered| registered.session_present)
     }
 
     /// Passes responsibility for the registration to the actor.
-    pub fn take(mut self) -> Registered {
+    pub(crate) fn take(mut self) -> Registered {
         self.registered.take().unwrap_or_default()
     }
 }
@@ -65,7 +65,7 @@ impl Drop for PendingRegistration {
 
 /// Why a registration failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum NotRegistered {
+pub(crate) enum NotRegistered {
     /// The CONNECT had no effect, and the client gets this code.
     Refused(ReasonCode),
     /// The CONNECT may have taken effect or may still do so, so any CONNACK could be wrong.
@@ -86,7 +86,7 @@ type Submitted = Pin<Box<dyn Future<Output = Result<Outcome, SubmitError>>>>;
 
 /// A pending registration. If it is dropped early, its command is withdrawn or undone, and it
 /// makes no further attempt to take over another connection.
-pub struct Registering {
+pub(crate) struct Registering {
     node: Arc<ServerContext>,
     identity: Identity,
     connection: ConnectionRef,
@@ -98,7 +98,7 @@ pub struct Registering {
 }
 
 impl Registering {
-    pub fn new(
+    pub(crate) fn new(
         node: Arc<ServerContext>,
         identity: Identity,
         connection: ConnectionRef,

@@ -71,7 +71,7 @@ pub(super) async fn connect_unless_minority(
 
 /// Flushes the client's old connection, then submits the connect. If the outcome reveals a
 /// connection that this node did not know yet, that one is flushed and the connect is retried.
-pub async fn connect(
+pub(crate) async fn connect(
     node: Arc<ServerContext>,
     shard: ShardId,
     mut command: Arc<ConnectCommand>,
@@ -296,7 +296,7 @@ fn present(node: &ServerContext, client: &ByteString) -> Option<ConnectionRef> {
 }
 
 /// Flushes a local connection at a peer's request, and responds.
-pub fn for_peer(
+pub(crate) fn for_peer(
     node: &Arc<ServerContext>,
     from: NodeId,
     ticket: u64,

@@ -252,7 +252,11 @@ pub(in crate::actor::client) fn granted(qos: QoS) -> ReasonCode {
 }
 
 /// Whether the connection owns its session, according to the local routing table.
-pub fn is_current(node: &ServerContext, connection: ConnectionRef, identity: &Identity) -> bool {
+pub(crate) fn is_current(
+    node: &ServerContext,
+    connection: ConnectionRef,
+    identity: &Identity,
+) -> bool {
     let route = node
         .routing
         .client(identity.client())

@@ -26,7 +26,7 @@ impl ByteBudget {
         self.used.load(Ordering::Relaxed)
     }
 
-    pub fn max(&self) -> usize {
+    pub(crate) fn max(&self) -> usize {
         self.max.load(Ordering::Relaxed)
     }
 

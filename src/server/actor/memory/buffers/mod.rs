@@ -11,9 +11,9 @@
 //! | `read_budget.rs` | Buffers for incomplete packets |
 //! | `socket_excess.rs` | Bounds the kernel's socket buffers |
 
-pub mod byte_budget;
+pub(crate) mod byte_budget;
 pub(crate) mod payloads;
-pub mod read_budget;
+pub(crate) mod read_budget;
 pub mod scale;
 mod share;
 pub(crate) mod socket_excess;

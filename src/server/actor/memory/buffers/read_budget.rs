@@ -28,7 +28,7 @@ pub struct ReadBudget {
 }
 
 impl ReadBudget {
-    pub fn new(max: usize) -> Self {
+    pub(crate) fn new(max: usize) -> Self {
         Self {
             max,
             fitted: AtomicUsize::new(max),

@@ -59,7 +59,7 @@ pub struct DiskBudget {
 
 impl DiskBudget {
     /// Charges a message that will take `bytes` of disk. Returns `None` if it must be refused.
-    pub fn admit(&self, retention: Retention, bytes: u64) -> Option<StoredCharge> {
+    pub(crate) fn admit(&self, retention: Retention, bytes: u64) -> Option<StoredCharge> {
         self.budget.admit(retention as usize, bytes)
     }
 
@@ -73,7 +73,7 @@ impl DiskBudget {
         self.budget.share(WITHIN_RESERVE)
     }
 
-    pub fn set_peer_allowance(&self, peer: NodeId, allowance: Allowance, mono_ms: u64) {
+    pub(crate) fn set_peer_allowance(&self, peer: NodeId, allowance: Allowance, mono_ms: u64) {
         self.budget.set_peer_report(peer, allowance, mono_ms);
     }
 
@@ -97,7 +97,7 @@ impl DiskBudget {
     }
 
     /// Whether this node has no data volume, and so keeps stored payloads in memory.
-    pub fn is_absent(&self) -> bool {
+    pub(crate) fn is_absent(&self) -> bool {
         self.is_absent.load(Ordering::Relaxed)
     }
 

@@ -67,7 +67,7 @@ impl RetainOrder {
     }
 
     /// Like `enter`, if that chain exists. Also returns a future for the message before.
-    pub fn follow(&self, message: &Message) -> Option<(Done, PendingRetain)> {
+    pub(crate) fn follow(&self, message: &Message) -> Option<(Done, PendingRetain)> {
         self.follow_key(|| key_of(message))
     }
 

@@ -2,6 +2,6 @@
 
 pub(crate) mod changes;
 pub(crate) mod digests;
-pub mod reservations;
+pub(crate) mod reservations;
 pub(crate) mod sent_values;
 pub(crate) mod unconsumed;

@@ -46,7 +46,7 @@ struct Counts {
 
 /// A reservation for one pending message. Drop it once the message is retained or has failed.
 #[derive(Debug)]
-pub struct Reserved {
+pub(crate) struct Reserved {
     counts: Arc<Counts>,
     messages: usize,
     bytes: usize,

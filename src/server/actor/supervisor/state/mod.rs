@@ -1,4 +1,4 @@
 //! The part of `supervisor` that `ServerContext` holds. `../mod.rs` lists these files.
 
 pub mod render;
-pub mod signal_bus;
+pub(crate) mod signal_bus;

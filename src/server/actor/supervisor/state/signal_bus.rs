@@ -16,7 +16,7 @@ use crate::signal::{
 use crate::telemetry::{AddonCounter, Metrics, RateLimited};
 
 /// The most signals that may wait for the supervisor, or for their messages to be stored.
-pub const PENDING_MAX: usize = 100_000;
+pub(crate) const PENDING_MAX: usize = 100_000;
 /// Byte limit for the messages in those signals, unless the memory budget sets a lower one.
 const PENDING_BYTES_MAX: usize = 64 * 1024 * 1024;
 
@@ -93,7 +93,7 @@ impl SignalBus {
     }
 
     /// Whether so many items wait for the supervisor that reads must pause.
-    pub fn is_backpressured(&self) -> bool {
+    pub(crate) fn is_backpressured(&self) -> bool {
         self.listener
             .get()
             .is_some_and(|listener| listener.is_full())
@@ -104,7 +104,7 @@ impl SignalBus {
         clippy::cast_precision_loss,
         reason = "shares of limits far below 2^53"
     )]
-    pub fn fullness(&self) -> f64 {
+    pub(crate) fn fullness(&self) -> f64 {
         let listener = self.listener.get().map_or(0, |listener| listener.pending());
         let waiting =
             self.pending.load(Ordering::Relaxed).max(listener) as f64 / PENDING_MAX as f64;
@@ -119,7 +119,7 @@ impl SignalBus {
         self.overflowed.load(Ordering::Relaxed)
     }
 
-    pub fn post(&self, item: BusItem) {
+    pub(crate) fn post(&self, item: BusItem) {
         let Some(listener) = self.listener.get() else {
             return;
         };
@@ -153,7 +153,7 @@ impl SignalBus {
     }
 
     /// Records that a local signal is handled and its message is stored.
-    pub fn handled(&self, signal: &Signal) {
+    pub(crate) fn handled(&self, signal: &Signal) {
         self.pending.fetch_sub(1, Ordering::Relaxed);
         let still_held = payload_of(signal)
             .filter(|key| !self.payloads.lock().remove(*key))
@@ -163,12 +163,18 @@ impl SignalBus {
     }
 
     /// Signals that a delivery was dropped.
-    pub fn dropped(&self, delivery: &Delivery, receiver: Receiver, reason: DropReason, at_ms: u64) {
+    pub(crate) fn dropped(
+        &self,
+        delivery: &Delivery,
+        receiver: Receiver,
+        reason: DropReason,
+        at_ms: u64,
+    ) {
         self.dropped_because(delivery, receiver, reason, None, at_ms);
     }
 
     /// Like `dropped`, with `Dropped::cause`.
-    pub fn dropped_because(
+    pub(crate) fn dropped_because(
         &self,
         delivery: &Delivery,
         receiver: Receiver,
@@ -189,7 +195,7 @@ impl SignalBus {
     }
 
     /// Signals that a delivery expired.
-    pub fn expired(&self, delivery: &Delivery, receiver: Receiver, at_ms: u64) {
+    pub(crate) fn expired(&self, delivery: &Delivery, receiver: Receiver, at_ms: u64) {
         let message = Arc::clone(&delivery.message);
         self.post(BusItem::Local(Signal::Expired(Expired {
             message,
@@ -201,7 +207,7 @@ impl SignalBus {
     }
 
     /// Signals that a message matched no subscription. The broker's own statistics need none.
-    pub fn dead(&self, message: &Arc<Message>, at_ms: u64) {
+    pub(crate) fn dead(&self, message: &Arc<Message>, at_ms: u64) {
         if message.topic.starts_with("$SYS/broker/") {
             return;
         }
