@@ -28,7 +28,7 @@ cp "$root/config/dist/troupemq.service" "$top/systemd"
 cp "$root/config/default.xml" "$top/config/config.xml"
 # Files that the manual links to.
 for file in benches/RESULTS.md benches/{clusters,storm}.svg compose.yaml config/default.xml config/container/config.xml \
-  k8s/helm/troupemq/values.yaml src/kubemq/grpc/proto/kubemq.proto; do
+  k8s/helm/troupemq/values{,-small}.yaml src/kubemq/grpc/proto/kubemq.proto; do
   install -D -m 644 "$root/$file" "$top/$file"
 done
 cp "$root"/config/cluster/{*.xml,run.sh} "$top/config/cluster"
