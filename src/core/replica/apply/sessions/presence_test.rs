@@ -89,7 +89,7 @@ fn of_events(state: &State, field: impl Fn(&Lifecycle) -> u64) -> Vec<u64> {
 }
 
 fn event_versions(state: &State) -> Vec<u64> {
-    of_events(state, Lifecycle::version)
+    of_events(state, |event| event.version)
 }
 
 fn configure(bench: &mut Bench, version: u16) {
