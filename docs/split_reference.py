@@ -134,7 +134,7 @@ COMMAND_PAGES = (
         "cluster",
         "Cluster commands",
         "Watch and manage a running cluster, and take backups.",
-        ("cluster", "queues", "backup", "top", "audit", "log-level", "diagnostics"),
+        ("cluster", "queues", "backup", "console", "top", "audit", "log-level", "diagnostics"),
     ),
     CommandPage(
         "clients",
