@@ -83,7 +83,7 @@ async fn commands_work_if_they_can_open_the_socket_and_print_a_link_to_the_conso
     for (line, expected) in [
         ("role set device --topic a/#", "device"),
         ("pub a/b on --retain --qos 1", "published"),
-        ("sub a/# --count 1", "on"),
+        ("retained list", "a/b"),
         ("top --once", api.base.as_str()),
         ("ban add --client-id c", "banned c"),
         ("cluster status", "ready    yes"),
