@@ -146,7 +146,7 @@ impl LocalAccess {
 
     /// The value of [`LocalNode::HEADER`].
     pub(super) fn id(&self, settings: &ApiAccess) -> Option<&str> {
-        (self.has_token(settings) && !self.trusts_loopback).then_some(&self.id)
+        self.has_token(settings).then_some(&self.id)
     }
 
     /// The answer to a caller without a role. Other machines do not learn the path.
@@ -229,6 +229,13 @@ mod tests {
         assert!(!has_token(true, &[], settings(false, None)));
         assert!(!has_token(true, &[false], settings(true, None)));
         assert!(!has_token(true, &[false], settings(false, operator)));
+    }
+
+    /// In a container, the browser is not on loopback although `troupemq console` is.
+    #[test]
+    fn commands_find_the_socket_of_an_open_node_that_has_a_token() {
+        let access = LocalAccess::new(Path::new("d"), false, [false].into_iter());
+        assert!(access.id(&ApiAccess::default()).is_some());
     }
 
     #[test]
