@@ -130,3 +130,16 @@ async fn the_anonymous_role_applies_to_loopback_and_an_open_node_has_no_token() 
         assert_eq!(link.ends_with("/console/"), role == "operator", "{link}");
     }
 }
+
+/// In a container, the command is on loopback, and the browser is not.
+#[tokio::test]
+async fn the_link_has_the_token_if_the_api_of_an_open_node_listens_outside_loopback() {
+    let _permit = acquire(Weight::Node);
+    let node = Node::ready(Config {
+        more: api::xml("").replace("</port>", "</port><bind-address>0.0.0.0</bind-address>"),
+        ..Config::default()
+    });
+    let token = node.api_token().expect("a token");
+    let link = troupemq(&without_token(&node), "console").stdout;
+    assert!(link.trim().ends_with(&format!("#token={token}")), "{link}");
+}

@@ -19,7 +19,7 @@ use utoipa::openapi::OpenApi;
 
 pub use access::{
     Access, AdminSocket, Caller, IdentityProvider, LocalAccess, LocalNode, Operator, StartProvider,
-    TOKEN_FILE, may_view,
+    TOKEN_REQUIRED, may_view,
 };
 pub use api::Api;
 pub use error::ApiError;

@@ -27,7 +27,9 @@ use super::Access;
 use crate::rest::{ApiError, Module};
 
 /// In the data directory.
-pub const TOKEN_FILE: &str = "api-token";
+const TOKEN_FILE: &str = "api-token";
+/// The title of the refusal that asks for the token. The console and its command recognize it.
+pub const TOKEN_REQUIRED: &str = "Token required";
 /// The token's name in the audit log. The console logs in as this user, with the token as password.
 const TOKEN_NAME: &str = "(node token)";
 const TOKEN_DIGITS: usize = 32;
@@ -161,10 +163,9 @@ impl LocalAccess {
         } else {
             format!("the file {TOKEN_FILE} of its data directory")
         };
-        // The console recognizes the title.
         ApiError::new(
             StatusCode::UNAUTHORIZED,
-            "Token required",
+            TOKEN_REQUIRED,
             format_args!(
                 "This node needs the token in {file}. Send it as 'Authorization: Bearer <token>', or run \
                  commands as the node's user. `troupemq console` prints a link that opens the console"

@@ -26,7 +26,7 @@ use troupemq_session::auth::{jwt, password};
 pub use caller::{Caller, Operator};
 pub(super) use guard::guard;
 pub use guard::{AdminSocket, may_view};
-pub use local::{LocalAccess, LocalNode, TOKEN_FILE};
+pub use local::{LocalAccess, LocalNode, TOKEN_REQUIRED};
 pub(super) use oidc::{AuthorizationResponse, LoginFlow};
 pub use oidc::{IdentityProvider, StartProvider};
 

@@ -69,7 +69,8 @@ impl Admin {
             .and_then(|service| service.built_in())
             .ok_or_else(|| {
                 ApiError::conflict(
-                    "Built-in users are off; add <built-in/> to <security><authentication> in config.xml, and restart the nodes",
+                    "Built-in users are off; add <built-in/> to <security><authentication> in config.xml, and restart the nodes. \
+                     With the container image's file, start them without HIVEMQ_ALLOW_ALL_CLIENTS",
                 )
             })
     }

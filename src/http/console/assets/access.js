@@ -28,7 +28,9 @@ export function accessIsOff() {
       h("code", {}, "<security><authentication>"),
       " in config.xml, and restart the nodes. If you have no such file, ",
       h("code", {}, "troupemq init"),
-      " writes one, and its secured form has users.",
+      " writes one. With the container image's file, start the nodes without ",
+      h("code", {}, "HIVEMQ_ALLOW_ALL_CLIENTS"),
+      ".",
     ),
   );
 }

@@ -63,8 +63,8 @@ impl CustomSection for BuiltInSettings {
         let is_on = has_built_in_users(built_in);
         if is_on && built_in.flag("unless-allow-all-clients") {
             built_in.info(
-                "clients need a login; run `troupemq role set` and `troupemq user add` in this container, or start it with \
-                 HIVEMQ_ALLOW_ALL_CLIENTS=true to admit everyone",
+                "clients need a login; to add one, run `troupemq role set all --topic '#'` and `troupemq user add pump-7 --role all` \
+                 in this container, or start it with HIVEMQ_ALLOW_ALL_CLIENTS=true to admit everyone",
             );
         }
         Self {

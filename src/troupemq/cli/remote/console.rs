@@ -1,8 +1,10 @@
 //! `troupemq console`.
 
 use clap::Args;
-use serde_json::json;
-use troupemq_http::rest::TOKEN_FILE;
+use reqwest::Method;
+use reqwest::blocking::Response;
+use serde_json::{Value, json};
+use troupemq_http::rest::TOKEN_REQUIRED;
 
 use super::api::{Api, CommonArgs};
 use super::{Error, output};
@@ -28,11 +30,15 @@ fn link(api: &Api) -> Result<String, Error> {
     match api.get("auth/session") {
         Ok(_) => {}
         // The console asks for the login of a configured user.
-        Err(Error::Refused {
-            status: 401,
-            message,
-        }) if !message.contains(TOKEN_FILE) => {}
+        Err(Error::Refused { status: 401, .. }) if !needs_node_token(api) => {}
         Err(error) => return Err(error),
     }
     Ok(format!("{}/console/", api.base()))
+}
+
+fn needs_node_token(api: &Api) -> bool {
+    let response = api.request(Method::GET, "auth/session").send();
+    response
+        .and_then(Response::json::<Value>)
+        .is_ok_and(|body| body["errors"][0]["title"] == TOKEN_REQUIRED)
 }
