@@ -207,11 +207,18 @@ impl Schema {
         for (view, listener) in listeners::elements(root).iter().zip(&settings.listeners) {
             listeners::print_written(view, &listener.name, &mut out);
         }
-        let groups = ["resources", "mosquitto-access", shared_subscriptions::BASE]
-            .into_iter()
-            .chain(self.custom_readers().map(|(element, _)| element));
-        for group in groups.map(|element| root.at(element)).filter(View::exists) {
-            out.group(&group);
+        for element in ["resources", "mosquitto-access", shared_subscriptions::BASE] {
+            let group = root.at(element);
+            if group.exists() {
+                out.group(&group, &|rule| rule.printer.is_none());
+            }
+        }
+        // A custom section may add to a built-in element, such as `<jwt>`.
+        for (element, _) in self.custom_readers() {
+            let group = root.at(element);
+            if group.exists() {
+                out.group(&group, &|rule| !self.is_builtin(&rule.path));
+            }
         }
         rest_api::print(&root.at("rest-api"), &settings.rest_api, &mut out);
         out

@@ -171,13 +171,13 @@ impl Summary {
         std::mem::take(&mut self.masked)
     }
 
-    /// Prints the effective value of every element of a group that [`render`] does not print.
-    pub(crate) fn group(&mut self, group: &View<'_>) {
+    /// Prints the effective value of each element of a group that `is_shown` selects.
+    pub(crate) fn group(&mut self, group: &View<'_>, is_shown: &dyn Fn(&Rule) -> bool) {
         self.select(group.path(), "");
         for rule in group
             .schema()
             .children_of(group.path())
-            .filter(|rule| rule.printer.is_none())
+            .filter(|rule| is_shown(rule))
         {
             let name = path::name(&rule.path);
             for element in if rule.repeated {
@@ -192,7 +192,7 @@ impl Summary {
                     {
                         self.value(OFF)
                     }
-                    (Kind::Group, _) => self.group(&element),
+                    (Kind::Group, _) => self.group(&element, is_shown),
                     (Kind::Any, _) => {}
                     (Kind::Marker, _) => self.value(element.exists()),
                     (_, Some(value)) => self.written_value(rule, value),

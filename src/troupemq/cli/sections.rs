@@ -115,6 +115,15 @@ mod tests {
     }
 
     #[test]
+    fn a_section_inside_a_built_in_element_prints_only_its_own_elements() {
+        let jwt = "<security><authentication><jwt><secret>0123456789abcdef0123456789abcdef</secret>\
+                   <audience>a</audience></jwt></authentication></security></hivemq>";
+        let printed = parse(&DEFAULT.replace("</hivemq>", jwt)).render();
+        assert!(printed.contains("jwt/jwks-url"), "{printed}");
+        assert!(!printed.contains("jwt/secret-base64"), "{printed}");
+    }
+
+    #[test]
     fn the_rules_of_all_sections_are_consistent() {
         assert_eq!(schema().mistakes(), [""; 0]);
     }
