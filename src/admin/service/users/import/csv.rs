@@ -41,9 +41,39 @@ const ATTRIBUTE: &str = "attr.";
 
 /// What databases and spreadsheets write in place of a value. Such a password could be guessed, and
 /// such an attribute would put unrelated users into one tenant.
-const MISSING_VALUES: [&str; 10] = [
-    "NULL", "\\N", "N/A", "#N/A", "#NAME?", "#VALUE!", "#REF!", "#DIV/0!", "#NUM!", "#ERROR!",
+const MISSING_VALUES: &[&str] = &[
+    "NULL", "(null)", "<null>", "\\N", "N/A", "#N/A", "#NAME?", "#VALUE!", "#REF!", "#DIV/0!",
+    "#NUM!", "#ERROR!",
 ];
+/// What people write in place of an attribute, besides dashes and question marks.
+const NO_ATTRIBUTE: [&str; 3] = ["n.a.", "none", "(none)"];
+
+/// How the hashes of crypt(3) and of password libraries begin. Imported as a password, a hash would
+/// let in whoever has seen it.
+const HASH_PREFIXES: &[&str] = &[
+    "$1$",
+    "$2a$",
+    "$2b$",
+    "$2y$",
+    "$5$",
+    "$6$",
+    "$7$",
+    "$y$",
+    "$apr1$",
+    "$argon2",
+    "$pbkdf2",
+    "$scrypt$",
+    "pbkdf2_",
+    "pbkdf2:",
+    "PBKDF2$",
+    "SCRAM-SHA-",
+    "{SHA",
+    "{SSHA",
+    "{MD5}",
+    "{CRYPT}",
+    "{bcrypt}",
+];
+const HASH_BYTES_MIN: usize = 26;
 
 impl Column {
     /// Ignores letter case, spaces and punctuation.
@@ -355,6 +385,14 @@ impl Header {
                 "the row has more cells than the header; put a value that contains {delimiter:?} in quotation marks"
             ));
         }
+        let lacks_title =
+            |(cell, title): (&str, &str)| title.trim().is_empty() && !cell.trim().is_empty();
+        if let Some(at) = cells.iter().zip(self.cells.iter()).position(lacks_title) {
+            return Err(format!(
+                "column {} has a value but no title; give it one, such as notes, or remove it",
+                at + 1
+            ));
+        }
         // A salt has no fixed length, so only the missing cells show that its row was cut.
         let cells_min = if self
             .position(Column::Hash)
@@ -407,15 +445,24 @@ impl Header {
         for (at, name) in &self.attributes {
             let value = self.value("attribute", cells.get(*at).unwrap_or_default().trim())?;
             // An empty attribute would give its user the topics of all tenants.
-            if !value.is_empty() {
-                attributes.push((name.clone(), value.to_owned()));
+            if value.is_empty() {
+                continue;
             }
+            if NO_ATTRIBUTE.iter().any(|it| value.eq_ignore_ascii_case(it))
+                || value.chars().all(|c| "-–—?".contains(c))
+            {
+                return Err(format!(
+                    "the attribute {name} stands for a missing value; enter it, or leave the cell empty"
+                ));
+            }
+            attributes.push((name.clone(), value.to_owned()));
         }
         let name = self.value("user name", trimmed(Column::Name).unwrap_or_default())?;
         let password = exact("password", Column::Password)?;
         if password.is_some_and(is_hash) {
             return Err(
-                "the password is a hash; give the column the title passwordHash".to_owned(),
+                "the password is a hash; give the column the title passwordHash if it is from File RBAC, Mosquitto or EMQX, \
+                 and otherwise import the plain password".to_owned(),
             );
         }
         let roles = trimmed(Column::Roles).map(|cell| match cell {
@@ -465,10 +512,7 @@ impl Header {
             _ if is_scientific(value) => {
                 "was changed by a spreadsheet, to a number; format the column as text, and enter the values again"
             }
-            _ if MISSING_VALUES
-                .iter()
-                .any(|it| value.eq_ignore_ascii_case(it)) =>
-            {
+            _ if is_placeholder(value) => {
                 "stands for a missing value; enter the value, or leave the cell empty"
             }
             _ => return Ok(value),
@@ -503,12 +547,17 @@ fn is_well_quoted(written: &str, delimiter: char) -> bool {
     }
 }
 
-/// Whether a text is a hash that the column passwordHash accepts, other than hexadecimal digits.
 fn is_hash(text: &str) -> bool {
-    hashes::of_text(text).is_some()
-        || ["$2a$", "$2b$", "$2y$"]
-            .iter()
-            .any(|bcrypt| text.starts_with(bcrypt))
+    text.len() >= HASH_BYTES_MIN
+        && (hashes::of_text(text).is_some() || HASH_PREFIXES.iter().any(|it| text.starts_with(it)))
+}
+
+/// Whether a text stands for a missing value, or masks one.
+fn is_placeholder(text: &str) -> bool {
+    MISSING_VALUES
+        .iter()
+        .any(|it| text.eq_ignore_ascii_case(it))
+        || (!text.is_empty() && text.chars().all(|c| "*•".contains(c)))
 }
 
 fn split_list(cell: &str) -> impl Iterator<Item = &str> {

@@ -72,7 +72,7 @@ fn csv_is_read_as_spreadsheets_save_it() {
             "2 007 5\"x ",
         ),
         ("username,password,enabled\na,pw,f\n", "2 a pw  false"),
-        (",username,password\n0,a,pw\n", "2 a pw "),
+        (",username,password\n,a,$5$short\n", "2 a $5$short "),
         ("username,password\nTotal,1\n", "2 Total 1 "),
         ("username,password,roles\na,pw,device,\n", "2 a pw device"),
         ("username\nuser\n", "2 user - "),
@@ -182,7 +182,7 @@ fn a_row_that_would_give_a_wrong_login_is_refused() {
             "line 2: the password stands for",
         ),
         (
-            "username,password\na,$2b$12$secret\n",
+            "username,password\na,$2b$12$secretsecretsecretsecret\n",
             "line 2: the password is a hash",
         ),
         (
@@ -217,6 +217,33 @@ fn a_row_that_would_give_a_wrong_login_is_refused() {
             "{text}: {error}"
         );
     }
+}
+
+#[test]
+fn a_hash_or_a_placeholder_is_no_password_and_a_value_needs_a_title() {
+    let error = |text: String| read(text).unwrap_err();
+    for prefix in [
+        "$apr1$",
+        "{SSHA}",
+        "$6$rounds=5000$",
+        "pbkdf2_sha256$600000$",
+    ] {
+        let found = error(format!("username,password\na,{prefix}{}\n", "x".repeat(24)));
+        assert!(found.contains("the password is a hash"), "{found}");
+    }
+    for password in ["(null)", "<NULL>", "********"] {
+        let found = error(format!("username,password\na,{password}\n"));
+        assert!(found.contains("the password stands for"), "{found}");
+    }
+    for attribute in ["None", "n.a.", "-", "??"] {
+        let found = error(format!("username,attr.team\na,{attribute}\n"));
+        assert!(found.contains("the attribute team stands for"), "{found}");
+    }
+    let found = error("username,password,\na,pw,\nb,pw,blocked\n".to_owned());
+    assert!(
+        found.starts_with("On line 3: column 3 has a value but no title"),
+        "{found}"
+    );
 }
 
 #[test]
