@@ -93,12 +93,10 @@ pub(crate) enum HeaderError {
     Checksum,
 }
 
+/// The version, the command and the family are checked before ppp sees a header.
 impl From<v2::ParseError> for HeaderError {
-    fn from(error: v2::ParseError) -> Self {
-        match error {
-            v2::ParseError::AddressFamily(_) | v2::ParseError::Protocol(_) => Self::Kind,
-            _ => Self::Truncated,
-        }
+    fn from(_: v2::ParseError) -> Self {
+        Self::Truncated
     }
 }
 
@@ -135,6 +133,10 @@ fn version_1(bytes: &[u8]) -> Result<Step, HeaderError> {
             ending.max(V1_LEN_MIN.saturating_sub(bytes.len())),
         ));
     }
+    // The specification says to ignore the rest of such a line. ppp allows only four words there.
+    if bytes.starts_with(b"PROXY UNKNOWN ") {
+        return Ok(Step::Header(Header::default()));
+    }
     let header = match v1::Header::try_from(bytes)
         .map_err(|_| HeaderError::Line)?
         .addresses
@@ -152,7 +154,7 @@ fn version_2(bytes: &[u8]) -> Result<Step, HeaderError> {
     let Some((fixed, body)) = bytes.split_first_chunk::<V2_FIXED_LEN>() else {
         return Ok(Step::More(V2_FIXED_LEN - bytes.len()));
     };
-    let [.., version_command, _, len_high, len_low] = *fixed;
+    let [.., version_command, family, len_high, len_low] = *fixed;
     let len = usize::from(u16::from_be_bytes([len_high, len_low]));
     let local = match version_command {
         0x20 => true,
@@ -171,6 +173,10 @@ fn version_2(bytes: &[u8]) -> Result<Step, HeaderError> {
             local,
             ..Header::default()
         }));
+    }
+    // ppp would trust the addresses of a header whose transport protocol is unspecified.
+    if !matches!(family, 0x00 | 0x11 | 0x12 | 0x21 | 0x22 | 0x31 | 0x32) {
+        return Err(HeaderError::Kind);
     }
     let parsed = v2::Header::try_from(bytes)?;
     let mut header = match parsed.addresses {

@@ -109,6 +109,11 @@ fn valid() -> Vec<(&'static str, Vec<u8>, Header)> {
             b"PROXY UNKNOWN ffff::1 ffff::2 65535 65535\r\n".to_vec(),
             Header::default(),
         ),
+        (
+            "v1 unknown with many words",
+            b"PROXY UNKNOWN a b c d e\r\n".to_vec(),
+            Header::default(),
+        ),
         ("v2", v4_with(&[]), v4_header()),
         ("v2 UDP", v2(0x21, 0x12, &V4), v4_header()),
         (
@@ -240,6 +245,8 @@ fn malformed_headers_are_refused() {
         ),
         (v2(0x11, 0x11, &V4), E::Kind),
         (v2(0x22, 0x11, &V4), E::Kind),
+        (v2(0x21, 0x10, &V4), E::Kind),
+        (v2(0x21, 0x01, &V4), E::Kind),
         (v2(0x21, 0x13, &V4), E::Kind),
         (v2(0x21, 0x41, &V4), E::Kind),
         (v2(0x21, 0x11, &V4[..11]), E::Truncated),
@@ -277,7 +284,7 @@ fn the_checksum_is_crc32c() {
 proptest! {
     #[test]
     fn any_bytes_are_read_without_panic_and_within_bounds(
-        which in 0..20_usize,
+        which in 0..valid().len(),
         edits in proptest::collection::vec((any::<proptest::sample::Index>(), any::<u8>()), 0..6),
         step_max in 1..40_usize,
     ) {
