@@ -3,6 +3,8 @@
 //! It is an error where ignoring it could let in more clients or encrypt less than the file says.
 //! Anywhere else it is a warning, so that the files of other HiveMQ versions load.
 
+use std::cmp::Reverse;
+
 use super::{Rule, Schema, path};
 use crate::diagnostic::{Level, Report, Severity};
 use crate::xml::Element;
@@ -120,13 +122,20 @@ fn advice_on_protective(name: &str, parent: &str, schema: &Schema) -> String {
             "this listener would serve plain text; rename it to <{secure}> and put its TLS settings into <tls>"
         );
     }
-    let nearest = named(name, schema).max_by_key(|rule| {
-        let pairs = rule.path.bytes().zip(parent.bytes());
-        pairs.take_while(|(a, b)| a == b).count()
+    // Among equally near places, the first is that of the MQTT listeners.
+    let nearest = named(name, schema).min_by_key(|rule| {
+        let pairs = rule.path.split('/').zip(parent.split('/'));
+        Reverse(pairs.take_while(|(a, b)| a == b).count())
     });
-    let place = nearest
-        .map(|rule| format!("write it as <{}>, or ", rule.path))
-        .unwrap_or_default();
+    let of_mqtt = named(name, schema).find(|rule| is_within(&rule.path, "listeners"));
+    let place = match (of_mqtt, nearest) {
+        (Some(of_mqtt), Some(nearest)) if !is_within(&nearest.path, "listeners") => format!(
+            "write it as <{}> for MQTT clients or as <{}>, or ",
+            of_mqtt.path, nearest.path
+        ),
+        (_, Some(nearest)) => format!("write it as <{}>, or ", nearest.path),
+        (_, None) => String::new(),
+    };
     format!(
         "{place}remove it; allowed here: {}",
         schema.allowed_children(parent)

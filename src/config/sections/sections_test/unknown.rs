@@ -55,6 +55,27 @@ fn a_misplaced_element_for_tls_logins_or_tenants_is_an_error_anywhere() {
 }
 
 #[test]
+fn the_advice_on_a_misplaced_element_names_the_mqtt_listeners_first() {
+    for (path, advice) in [
+        ("tls", "write it as <listeners/tls-tcp-listener/tls>, or"),
+        (
+            "mqtt/mount-point",
+            "write it as <listeners/tcp-listener/mount-point>, or",
+        ),
+        (
+            "cluster/tls",
+            "write it as <listeners/tls-tcp-listener/tls> for MQTT clients or as <cluster/transport/tcp/tls>, or",
+        ),
+    ] {
+        let errors = check_text(&format!("<hivemq>{}</hivemq>", nest(path, ""))).errors;
+        assert!(
+            errors.iter().any(|error| error.message.contains(advice)),
+            "{errors:?}"
+        );
+    }
+}
+
+#[test]
 fn hivemqs_elements_without_a_counterpart_are_not_unknown() {
     let tls = [
         "native-ssl",
