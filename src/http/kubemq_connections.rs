@@ -6,7 +6,7 @@ use actix_web::{HttpRequest, HttpResponse};
 use serde_json::json;
 
 use super::http::{App, read_only};
-use super::rest::may_view;
+use troupemq_admin::rest::may_view;
 
 const FORBIDDEN: &str = "this port lists connections only to its own machine; ask a listener of <rest-api>, as a viewer";
 

@@ -41,11 +41,6 @@ impl ApiError {
         Self::new(StatusCode::NOT_FOUND, "Resource not found", detail)
     }
 
-    #[cfg(test)]
-    pub(crate) fn is_not_found(&self) -> bool {
-        self.status == StatusCode::NOT_FOUND.as_u16()
-    }
-
     pub fn missing_query(name: &str) -> Self {
         Self::new(
             StatusCode::BAD_REQUEST,

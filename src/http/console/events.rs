@@ -11,7 +11,7 @@ use utoipa::ToSchema;
 use super::record::Recorder;
 use super::record::connections::{Connection, End};
 use super::record::timeline::FailoverCause;
-use crate::rest::model::{Page, Timestamp};
+use troupemq_admin::rest::model::{Page, Timestamp};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]

@@ -16,8 +16,8 @@ use super::record::Recorder;
 use super::record::samples::{SECONDS_MAX, Series};
 use super::record::timeline::{FAILOVERS_MAX, TimelineEntry};
 use super::record::undelivered::UndeliveredReason;
-use crate::rest::model::Page;
-use crate::rest::{After, ApiError, LIMIT_MAX, Limit, Params, page};
+use troupemq_admin::rest::model::Page;
+use troupemq_admin::rest::{After, ApiError, LIMIT_MAX, Limit, Params, page};
 use troupemq_admin::service::{Cursor, Listing};
 
 #[derive(Debug, Deserialize, IntoParams)]

@@ -15,8 +15,8 @@ use utoipa::IntoParams;
 use super::record::Recorder;
 use super::record::busiest::Busiest;
 use super::record::node::NodeDetails;
-use crate::rest::model::Role;
-use crate::rest::{ApiError, Caller, Params};
+use troupemq_admin::rest::model::Role;
+use troupemq_admin::rest::{ApiError, Caller, Params};
 
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]

@@ -18,10 +18,10 @@ use troupemq_server::service::ServiceContext;
 use utoipa::OpenApi;
 
 use crate::HealthSource;
-use crate::rest::Module;
 pub(crate) use overview::name_order;
 pub(crate) use pages::redirect;
 use record::Recorder;
+use troupemq_admin::rest::Module;
 
 /// The JSON types of the console's routes.
 pub mod model {

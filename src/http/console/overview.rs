@@ -16,8 +16,8 @@ use super::record::attention::{self, Attention, AttentionKind};
 use super::record::samples::{ConnectRates, Rates, Reading};
 use super::record::timeline::{Failover, FailoverCause};
 use super::record::{Recorder, connections_by_node};
-use crate::rest::ApiError;
-use crate::rest::model::{Delays, Flushes, MemoryReport};
+use troupemq_admin::rest::ApiError;
+use troupemq_admin::rest::model::{Delays, Flushes, MemoryReport};
 use troupemq_admin::service::Admin;
 
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]

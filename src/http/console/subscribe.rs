@@ -24,8 +24,8 @@ use troupemq_server::consumer::{LiveEnd, LiveLimits, LiveSubscription, Overflow,
 use troupemq_server::presence::{self, Feed, Update};
 
 use super::record::Recorder;
-use crate::rest::model::{MessageView, PayloadEncoding};
-use crate::rest::{ApiError, Caller, Params};
+use troupemq_admin::rest::model::{MessageView, PayloadEncoding};
+use troupemq_admin::rest::{ApiError, Caller, Params};
 
 /// The most streams on one node.
 const STREAMS_MAX: usize = 32;

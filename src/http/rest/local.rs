@@ -12,8 +12,7 @@ use actix_web::rt::{self, Runtime};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::Semaphore;
 use tokio_util::sync::{CancellationToken, DropGuard};
-
-use super::{AdminSocket, Api};
+use troupemq_admin::rest::{AdminSocket, Api};
 
 /// Further connections wait.
 const CONNECTIONS_MAX: u32 = 16;

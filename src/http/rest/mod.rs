@@ -1,5 +1,4 @@
-//! The listeners of the REST API. Its routes, logins and JSON types are in `troupemq-admin`, and
-//! are re-exported here.
+//! The listeners of the REST API. Its routes, logins and JSON types are in `troupemq-admin`.
 
 mod local;
 mod server;
@@ -7,4 +6,3 @@ mod tls;
 
 pub use local::{LocalApi, LocalServer};
 pub use server::{ApiServer, Endpoint, Listener, Monitoring};
-pub use troupemq_admin::rest::*;

@@ -12,9 +12,10 @@ use tokio_util::sync::CancellationToken;
 use troupemq_config::settings::TlsSettings;
 use troupemq_telemetry::Sampled;
 
-use super::{Access, Api, Module, tls};
+use super::tls;
 use crate::http::{self, BACKLOG, REQUEST_TIMEOUT, SHUTDOWN_TIMEOUT_S};
 use crate::{HealthSource, HttpError};
+use troupemq_admin::rest::{Access, Api, Module};
 use troupemq_admin::service::Admin;
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);

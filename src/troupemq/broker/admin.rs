@@ -12,8 +12,8 @@ use crate::actor::control::drain::{self, Selection};
 use crate::actor::control::flush_times;
 use crate::actor::mailbox::clock::wall_ms;
 use crate::cluster::{Cluster, Loss, MemberStatus, RemoveError, node_id};
+use troupemq_admin::rest::model::{GroupReport, MemberReport, MemoryReport, StatusReport, Waiting};
 use troupemq_admin::service::{ClusterCommand, Progress};
-use troupemq_http::rest::model::{GroupReport, MemberReport, MemoryReport, StatusReport, Waiting};
 
 use super::POLL;
 use super::health::NodeHealth;

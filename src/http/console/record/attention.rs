@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::clip;
-use crate::rest::model::Timestamp;
+use troupemq_admin::rest::model::Timestamp;
 use troupemq_admin::service::QueueLimit;
 
 /// Drops and failed logins are listed for this long.

@@ -36,7 +36,6 @@ use troupemq_server::actor::mailbox::clock;
 use troupemq_server::service::ServiceContext;
 
 use super::Sources;
-use crate::rest::model::Timestamp;
 use attention::{Conditions, FullQueues};
 use busiest::Sampler;
 use charts_file::ChartsFile;
@@ -44,6 +43,7 @@ use connections::{Connections, End};
 use history_file::HistoryFile;
 use samples::Samples;
 use timeline::Failover;
+use troupemq_admin::rest::model::Timestamp;
 use undelivered::{Loss, Undelivered};
 pub(crate) use watch::connections_by_node;
 

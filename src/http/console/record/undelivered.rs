@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::{Timestamp, clip};
-use crate::rest::model::PayloadEncoding;
+use troupemq_admin::rest::model::PayloadEncoding;
 use troupemq_core::replica::OutboxEvent;
 use troupemq_core::signal::removal::Removal;
 use troupemq_core::signal::{Dropped, Expired, Receiver, Signal};

@@ -16,11 +16,10 @@ use crate::broker::reachable;
 use crate::config::Config;
 use crate::config::settings::{ClientAuthentication, HttpListenerKind, PersistenceMode};
 use crate::service::{ServiceContext, StartError};
+use troupemq_admin::rest::{self, Access, Api, LocalAccess, LocalNode};
 use troupemq_admin::service::{Admin, AdminSettings};
 use troupemq_http::console::{self, Sources};
-use troupemq_http::rest::{
-    self, Access, Api, ApiServer, Listener, LocalAccess, LocalApi, LocalNode, Monitoring,
-};
+use troupemq_http::rest::{ApiServer, Listener, LocalApi, Monitoring};
 
 /// In the data directory.
 const FOLDER: &str = "admin";

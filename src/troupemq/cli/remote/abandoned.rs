@@ -6,7 +6,7 @@ use reqwest::Method;
 use super::api::{Api, LONG, parse};
 use super::output::{self, or_dash, table, time};
 use super::{Error, period};
-use troupemq_http::rest::model::{AbandonedSession, AbandonedSessions};
+use troupemq_admin::rest::model::{AbandonedSession, AbandonedSessions};
 
 // No doc comment: clap would use it as the description of the command.
 #[derive(Debug, Args)]

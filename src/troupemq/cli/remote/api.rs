@@ -12,7 +12,7 @@ use reqwest::{Certificate, Method, Url};
 use rustix::termios;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
-use troupemq_http::rest::LocalNode;
+use troupemq_admin::rest::LocalNode;
 
 use super::{Error, socket_error};
 use crate::cli::{hide_typing, write_line};

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use clap::{Args, Subcommand};
 use reqwest::Method;
 use serde_json::json;
-use troupemq_http::rest::model::{Ban, BanCause, BanRequest, BanResponse, Timestamp};
+use troupemq_admin::rest::model::{Ban, BanCause, BanRequest, BanResponse, Timestamp};
 
 use super::api::{Api, ApiArgs, LONG, page_size, parse};
 use super::output::{self, or_dash, time};

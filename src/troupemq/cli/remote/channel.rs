@@ -7,7 +7,7 @@ use serde_json::json;
 use super::api::{CommonArgs, LONG, page_size, parse, segment};
 use super::output::{self, table, time, visible};
 use super::{Error, queue};
-use troupemq_http::rest::model::{Channel, ChannelMessage};
+use troupemq_admin::rest::model::{Channel, ChannelMessage};
 
 const CHANNELS: &str = "kubemq/channels";
 /// In the order of `ChannelType::ALL`.

@@ -11,8 +11,8 @@ use super::diagnosis::{Check, Why};
 use super::output::{self, or_dash, table, time, visible};
 use super::queue::{self, Peek};
 use super::reauthorize::Reauthorize;
+use troupemq_admin::rest::model::{ClientDetails, ClientItem, MessageView, QosName, Subscription};
 use troupemq_http::console::model::{ClientEvent, ClientEventType};
-use troupemq_http::rest::model::{ClientDetails, ClientItem, MessageView, QosName, Subscription};
 
 /// `show` prints this many queued messages.
 const PEEKED: usize = 10;

@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use clap::{Args, Subcommand};
 use reqwest::blocking::Response;
 use reqwest::{Method, StatusCode};
-use troupemq_http::rest::model::{CommandEvent, CommandResponse, StatusReport};
+use troupemq_admin::rest::model::{CommandEvent, CommandResponse, StatusReport};
 
 use super::api::{Api, ApiArgs, LONG, parse};
 use super::status_table::table;
@@ -34,11 +34,11 @@ pub struct ClusterArgs {
     target_node: Option<String>,
 
     #[command(subcommand)]
-    command: ClusterCommand,
+    command: ClusterSubcommand,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Subcommand)]
-pub(crate) enum ClusterCommand {
+pub(crate) enum ClusterSubcommand {
     /// Show members, Raft groups, quorum margin, memory and readiness
     ///
     /// The exit status is 0 if the node is ready for clients, 1 if it is not, and 2 if it does not
@@ -141,7 +141,7 @@ Exit status: 0 success, 1 failure (for status: not ready), 2 usage error (for st
 pub(crate) fn run(arguments: &ClusterArgs) -> ExitCode {
     send(arguments).unwrap_or_else(|error| {
         let failure = exit_code(Err(error));
-        if matches!(arguments.command, ClusterCommand::Status { .. }) {
+        if matches!(arguments.command, ClusterSubcommand::Status { .. }) {
             ExitCode::from(EXIT_CONFIG)
         } else {
             failure
@@ -160,20 +160,20 @@ fn send(arguments: &ClusterArgs) -> Result<ExitCode, Error> {
             "no node is running with the data directory ./data; name the node with --node, or its directory with --data".to_owned(),
         ));
     }
-    if *command == ClusterCommand::Leave && !confirm_leave() {
+    if *command == ClusterSubcommand::Leave && !confirm_leave() {
         return Err(Error::Failed("cancelled; nothing was done".to_owned()));
     }
     let api = target.connect()?;
     let confirmed = vec![("confirm", Some("true"))];
     let (name, query) = match command {
-        ClusterCommand::Status { json } => return Ok(print_status(&status(&api, node)?, *json)),
-        ClusterCommand::Drain => ("drain", Vec::new()),
-        ClusterCommand::Undrain => ("undrain", Vec::new()),
-        ClusterCommand::Rebalance => ("rebalance", Vec::new()),
-        ClusterCommand::Leave => ("leave", confirmed),
-        ClusterCommand::AcceptLoss { .. } => ("accept-loss", confirmed),
-        ClusterCommand::Forget { node } => ("forget", vec![("member", Some(node.as_str()))]),
-        ClusterCommand::TransferLeadership { to, group } => (
+        ClusterSubcommand::Status { json } => return Ok(print_status(&status(&api, node)?, *json)),
+        ClusterSubcommand::Drain => ("drain", Vec::new()),
+        ClusterSubcommand::Undrain => ("undrain", Vec::new()),
+        ClusterSubcommand::Rebalance => ("rebalance", Vec::new()),
+        ClusterSubcommand::Leave => ("leave", confirmed),
+        ClusterSubcommand::AcceptLoss { .. } => ("accept-loss", confirmed),
+        ClusterSubcommand::Forget { node } => ("forget", vec![("member", Some(node.as_str()))]),
+        ClusterSubcommand::TransferLeadership { to, group } => (
             "transfer-leadership",
             vec![("to", to.as_deref()), ("group", group.as_deref())],
         ),
@@ -188,16 +188,16 @@ fn send(arguments: &ClusterArgs) -> Result<ExitCode, Error> {
 }
 
 /// Whether the command changes the node that gets it.
-fn changes_receiver(command: &ClusterCommand) -> bool {
+fn changes_receiver(command: &ClusterSubcommand) -> bool {
     match command {
-        ClusterCommand::Drain
-        | ClusterCommand::Undrain
-        | ClusterCommand::Leave
-        | ClusterCommand::AcceptLoss { .. }
-        | ClusterCommand::TransferLeadership { .. } => true,
-        ClusterCommand::Status { .. }
-        | ClusterCommand::Rebalance
-        | ClusterCommand::Forget { .. } => false,
+        ClusterSubcommand::Drain
+        | ClusterSubcommand::Undrain
+        | ClusterSubcommand::Leave
+        | ClusterSubcommand::AcceptLoss { .. }
+        | ClusterSubcommand::TransferLeadership { .. } => true,
+        ClusterSubcommand::Status { .. }
+        | ClusterSubcommand::Rebalance
+        | ClusterSubcommand::Forget { .. } => false,
     }
 }
 
@@ -286,7 +286,7 @@ mod tests {
             assert_eq!(parsed.data.path, Path::new("d"));
             assert_eq!(
                 parsed.command,
-                ClusterCommand::Forget {
+                ClusterSubcommand::Forget {
                     node: "n3".to_owned()
                 }
             );
@@ -297,11 +297,11 @@ mod tests {
         let group = Some("meta".to_owned());
         assert_eq!(
             parsed.command,
-            ClusterCommand::TransferLeadership { to, group }
+            ClusterSubcommand::TransferLeadership { to, group }
         );
         assert_eq!(
             parse_args(&["leave"]).unwrap().command,
-            ClusterCommand::Leave
+            ClusterSubcommand::Leave
         );
         for args in [
             &["forget"][..],

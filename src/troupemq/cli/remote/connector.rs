@@ -11,7 +11,7 @@ use super::api::{Api, CommonArgs, LONG, parse, segment};
 use super::output;
 use super::queue::{self, Peek};
 use crate::cli::write_line;
-use troupemq_http::rest::model::{Connector, ReplayResult};
+use troupemq_admin::rest::model::{Connector, ReplayResult};
 
 #[derive(Debug, Args)]
 #[command(after_long_help = EXAMPLES)]

@@ -4,7 +4,7 @@ use clap::Args;
 use reqwest::Method;
 use reqwest::blocking::Response;
 use serde_json::{Value, json};
-use troupemq_http::rest::TOKEN_REQUIRED;
+use troupemq_admin::rest::TOKEN_REQUIRED;
 
 use super::api::{Api, CommonArgs};
 use super::{Error, output};

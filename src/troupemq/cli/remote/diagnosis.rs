@@ -8,7 +8,7 @@ use super::api::{Api, parse, segment};
 use super::output::{self, table, time, visible};
 use super::users::{RULE_TITLES, rule_row};
 use super::{Error, period};
-use troupemq_http::rest::model::{
+use troupemq_admin::rest::model::{
     CheckResponse, ClientCounters, ClientFinding, Diagnosis, FindingList, Timestamp,
 };
 

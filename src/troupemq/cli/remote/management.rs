@@ -10,8 +10,8 @@ use super::Error;
 use super::api::{CommonArgs, LONG, parse, segment};
 use super::download::Download;
 use super::output::{self, or_dash, time};
+use troupemq_admin::rest::model::{AuditItem, DiagnosticArchive, LogLevel};
 use troupemq_http::console::model::{UndeliveredKind, UndeliveredReason};
-use troupemq_http::rest::model::{AuditItem, DiagnosticArchive, LogLevel};
 
 const ARCHIVES: &str = "management/diagnostic-archives";
 const LOG_LEVEL: &str = "management/log-level";

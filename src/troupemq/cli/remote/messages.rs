@@ -15,8 +15,8 @@ use super::Error;
 use super::api::{Api, ApiArgs, parse};
 use super::output::{self, visible};
 use crate::cli::write_line;
+use troupemq_admin::rest::model::{MessageView, PayloadEncoding, escape_json};
 use troupemq_http::console::model::{PAYLOAD_BYTES_MAX, decode_payload, encode_base64};
-use troupemq_http::rest::model::{MessageView, PayloadEncoding, escape_json};
 
 #[derive(Debug, Args)]
 #[command(

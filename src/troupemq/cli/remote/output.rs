@@ -5,7 +5,7 @@ use std::io::{self, IsTerminal, Write};
 use serde_json::Value;
 
 use super::Error;
-use troupemq_http::rest::model::{
+use troupemq_admin::rest::model::{
     MessageView, PayloadEncoding, Timestamp, escape_json, is_unsafe_to_show,
 };
 

@@ -6,7 +6,7 @@ use reqwest::Method;
 use super::Error;
 use super::api::{Api, LONG, page_size, parse};
 use super::output::{self, time};
-use troupemq_http::rest::model::{MessageView, Removed};
+use troupemq_admin::rest::model::{MessageView, Removed};
 
 // No doc comment: clap would use it as the description of the command.
 #[derive(Debug, Args)]

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use clap::Args;
-use troupemq_http::rest::model::QueueItem;
+use troupemq_admin::rest::model::QueueItem;
 
 use super::api::{ApiArgs, parse};
 use super::target::{DataDirectory, Target, url_or_data};

@@ -7,7 +7,7 @@ use serde_json::Value;
 use super::Error;
 use super::api::{CommonArgs, LONG, page_size, parse, segment};
 use super::output::{self, table, time, visible};
-use troupemq_http::rest::model::{MessageView, Removed};
+use troupemq_admin::rest::model::{MessageView, Removed};
 
 #[derive(Debug, Args)]
 #[command(after_long_help = EXAMPLES)]

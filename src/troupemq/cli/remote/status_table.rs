@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::fmt::Write as _;
 
 use indicatif::BinaryBytes;
-use troupemq_http::rest::model::{GroupReport, MemberReport, QuorumReport, StatusReport};
+use troupemq_admin::rest::model::{GroupReport, MemberReport, QuorumReport, StatusReport};
 
 pub(super) fn table(status: &StatusReport) -> String {
     let mut out = String::new();
@@ -230,7 +230,7 @@ fn columns<const N: usize>(
 
 #[cfg(test)]
 mod tests {
-    use troupemq_http::rest::model::Waiting;
+    use troupemq_admin::rest::model::Waiting;
 
     use super::*;
 

@@ -7,7 +7,7 @@ use super::api::{CommonArgs, page_size, parse, segment};
 use super::client::{qos, state};
 use super::output::{self, or_dash, table};
 use super::queue::{self, Peek};
-use troupemq_http::rest::model::{ClientSubscription, SharedMember, SharedSubscription};
+use troupemq_admin::rest::model::{ClientSubscription, SharedMember, SharedSubscription};
 
 const SHARED: &str = "mqtt/shared-subscriptions";
 const SHARED_TITLES: [&str; 4] = ["SUBSCRIPTION", ">CONNECTED", ">QUEUED", ">SIZE"];

@@ -12,11 +12,11 @@ use serde_json::Value;
 use super::Error;
 use super::api::{Api, ApiArgs, parse};
 use super::output::{self, duration, or_dash, table, time, visible};
+use troupemq_admin::rest::model::{MemoryReport, Timestamp, escape_json};
 use troupemq_http::console::model::{
     Attention, ConnectRates, FailoverCause, Health, NodeState, Overview, OverviewNode, Reading,
     TimelineEntry,
 };
-use troupemq_http::rest::model::{MemoryReport, Timestamp, escape_json};
 
 /// The timeline's resolution.
 const RESOLUTION_MS: u64 = 50;

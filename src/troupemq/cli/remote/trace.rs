@@ -11,7 +11,7 @@ use super::Error;
 use super::api::{Api, CommonArgs, parse, segment};
 use super::download::Download;
 use super::output::{self, table, time};
-use troupemq_http::rest::model::{Timestamp, TraceFilter, TraceRecording, TraceState};
+use troupemq_admin::rest::model::{Timestamp, TraceFilter, TraceRecording, TraceState};
 
 const TRACES: &str = "management/trace-recordings";
 const TITLES: [&str; 6] = ["TRACE", "STATE", "START", "END", "CLIENTS", "TOPICS"];

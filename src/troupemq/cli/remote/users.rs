@@ -20,7 +20,7 @@ use super::output::{self, or_dash, table, time, visible};
 use crate::auth::certificate::fingerprint;
 use crate::cli::write_line;
 use crate::config::tls::{ClientCertificate, signed_content};
-use troupemq_http::rest::model::{
+use troupemq_admin::rest::model::{
     GeneratedLogin, RevokedCertificate, RolePermission, User, UserRole,
 };
 

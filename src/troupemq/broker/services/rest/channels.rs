@@ -8,10 +8,10 @@ use crate::kubemq::patterns::channels::{
 use crate::kubemq::patterns::store::Start;
 use crate::kubemq::settings::KubeMqSettings;
 use crate::service::ServiceContext;
-use troupemq_http::rest::model::{
+use troupemq_admin::rest::model::{
     Channel, ChannelMessage, ChannelType, PayloadEncoding, Timestamp, UserProperty,
 };
-use troupemq_http::rest::{ApiError, ChannelAdmin, Pending};
+use troupemq_admin::rest::{ApiError, ChannelAdmin, Pending};
 
 /// A look into a queue reads at most this much, or one message.
 const PEEK_BYTES_MAX: usize = 4 * 1024 * 1024;

@@ -12,8 +12,8 @@ use crate::broker::services::Parts;
 use crate::config::Config;
 use crate::service::ServiceContext;
 use crate::sys_topics::SysTopicsSettings;
+use troupemq_admin::rest::model::StatusReport;
 use troupemq_admin::service::{ClusterCommand, NodeControl, Progress};
-use troupemq_http::rest::model::StatusReport;
 
 /// Files about the process and its machine. None holds arguments or environment variables.
 const SYSTEM_FILES: [&str; 5] = [

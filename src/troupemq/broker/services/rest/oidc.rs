@@ -9,7 +9,7 @@ use troupemq_connectors::http_auth::{OidcClient, RedeemError};
 use crate::config::jwt::Key;
 use crate::config::settings::OidcSettings;
 use crate::service::ServiceContext;
-use troupemq_http::rest::{ApiError, IdentityProvider, StartProvider};
+use troupemq_admin::rest::{ApiError, IdentityProvider, StartProvider};
 
 pub(super) fn provider_factory(context: &ServiceContext) -> StartProvider {
     let context = context.clone();

@@ -11,7 +11,7 @@ use crate::actor::ServerContext;
 use crate::config::settings::OidcSettings;
 use crate::config::{self, Config};
 use crate::service::ServiceContext;
-use troupemq_http::rest::Access;
+use troupemq_admin::rest::Access;
 
 /// The settings that a reload applies, as `config check` names them.
 const RELOADED: [&str; 4] = [API_AUTH, API_HOSTS, API_PROXIES, KEEP_ALIVE];
