@@ -1,9 +1,9 @@
 //! The composition root: `Broker` owns all parts of a node. `start` starts and connects them, and
 //! `stop` ends them.
 
-mod admin;
 mod admin_socket;
 mod authentication;
+mod commands;
 pub(crate) mod disk;
 mod health;
 #[cfg(test)]

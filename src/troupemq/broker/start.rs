@@ -9,9 +9,9 @@ use std::sync::Arc;
 use actix_rt::{Arbiter, ArbiterHandle};
 use tokio::sync::oneshot;
 
-use super::admin::NodeAdmin;
 use super::admin_socket::OpenSocket;
 use super::authentication::{self, Authentication};
+use super::commands::NodeCommands;
 use super::disk::DiskMonitor;
 use super::health::NodeHealth;
 use super::sample::Sampler;
@@ -132,7 +132,7 @@ impl<'a> Startup<'a> {
             orphans: None,
         };
 
-        let admin = NodeAdmin::new(
+        let commands = NodeCommands::new(
             Arc::clone(&broker.node),
             broker.cluster.clone(),
             Arc::clone(&health),
@@ -140,7 +140,7 @@ impl<'a> Startup<'a> {
             self.settings.cluster.enabled,
         );
         let parts = Parts {
-            admin: Arc::new(admin),
+            commands: Arc::new(commands),
             health,
             sampler,
             files,

@@ -16,7 +16,7 @@ mod webhook;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use super::admin::NodeAdmin;
+use super::commands::NodeCommands;
 use super::health::NodeHealth;
 use super::sample::Sampler;
 use crate::listener::open_files::FileBudget;
@@ -25,7 +25,7 @@ use troupemq_http::rest::{ApiServer, LocalApi};
 
 /// The parts of the broker that the REST API uses.
 pub(super) struct Parts {
-    pub(super) admin: Arc<NodeAdmin>,
+    pub(super) commands: Arc<NodeCommands>,
     pub(super) health: Arc<NodeHealth>,
     pub(super) sampler: Arc<Sampler>,
     pub(super) files: FileBudget,

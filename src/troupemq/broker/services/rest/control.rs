@@ -6,7 +6,7 @@ use futures_util::future::BoxFuture;
 
 use crate::actor::ServerContext;
 use crate::addon::sections::{ClusterEventsSettings, PresenceSettings, SparkplugSettings};
-use crate::broker::admin::NodeAdmin;
+use crate::broker::commands::NodeCommands;
 use crate::broker::sample::Sampler;
 use crate::broker::services::Parts;
 use crate::config::Config;
@@ -25,7 +25,7 @@ const SYSTEM_FILES: [&str; 5] = [
 ];
 
 pub(super) struct Control {
-    admin: Arc<NodeAdmin>,
+    commands: Arc<NodeCommands>,
     sampler: Arc<Sampler>,
     node: Arc<ServerContext>,
     config: Arc<Config>,
@@ -34,7 +34,7 @@ pub(super) struct Control {
 impl Control {
     pub(super) fn new(context: &ServiceContext, parts: &Parts) -> Self {
         Self {
-            admin: Arc::clone(&parts.admin),
+            commands: Arc::clone(&parts.commands),
             sampler: Arc::clone(&parts.sampler),
             node: Arc::clone(context.node()),
             config: Arc::clone(context.config()),
@@ -44,7 +44,7 @@ impl Control {
 
 impl NodeControl for Control {
     fn status(&self) -> StatusReport {
-        self.admin.status()
+        self.commands.status()
     }
 
     fn is_topic_off(&self, level: &str) -> bool {
@@ -75,8 +75,8 @@ impl NodeControl for Control {
         command: ClusterCommand,
         progress: Progress,
     ) -> BoxFuture<'static, Result<String, String>> {
-        let admin = Arc::clone(&self.admin);
-        Box::pin(async move { admin.run(command, progress).await })
+        let commands = Arc::clone(&self.commands);
+        Box::pin(async move { commands.run(command, progress).await })
     }
 
     fn diagnostics(&self) -> Vec<(String, String)> {

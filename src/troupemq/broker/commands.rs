@@ -24,7 +24,7 @@ const DRAIN: Duration = Duration::from_secs(5);
 /// A message for the operator, or an error that says what to do.
 type Outcome = Result<String, String>;
 
-pub(super) struct NodeAdmin {
+pub(super) struct NodeCommands {
     node: Arc<ServerContext>,
     cluster: Cluster,
     health: Arc<NodeHealth>,
@@ -35,7 +35,7 @@ pub(super) struct NodeAdmin {
     is_clustered: bool,
 }
 
-impl NodeAdmin {
+impl NodeCommands {
     /// `left` is set once the node is no longer a member.
     pub(super) fn new(
         node: Arc<ServerContext>,
@@ -309,7 +309,7 @@ fn check_drain(hears_majority: bool, members: &[MemberStatus], own: u64) -> Resu
     Ok(())
 }
 
-impl NodeAdmin {
+impl NodeCommands {
     /// Resolves when the node has no clients, and leads no group that another node could lead.
     async fn drain(&self, progress: Progress) -> Outcome {
         if !self.cluster.is_draining() {
