@@ -3,7 +3,7 @@
 use std::fs;
 use std::process::Command;
 
-use troupemq_mqtt::ReasonCode::{NotAuthorized, Success};
+use troupemq_mqtt::ReasonCode::{BadUserNameOrPassword, NotAuthorized, Success};
 
 use crate::access::users::connack;
 use crate::harness::client::Options;
@@ -49,9 +49,8 @@ async fn the_image_admits_only_its_users_unless_all_clients_are_allowed() {
     let anonymous = Options::v5("a");
     let named = Options::v5("b").username("pump-7").password("secret");
     let node = start(&[]);
-    for options in [&anonymous, &named] {
-        assert_eq!(connack(node.mqtt(), options).await, NotAuthorized);
-    }
+    assert_eq!(connack(node.mqtt(), &anonymous).await, NotAuthorized);
+    assert_eq!(connack(node.mqtt(), &named).await, BadUserNameOrPassword);
     let log = node.stderr();
     assert!(
         log.contains("troupemq user add") && log.contains("HIVEMQ_ALLOW_ALL_CLIENTS=true"),

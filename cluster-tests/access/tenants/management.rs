@@ -131,7 +131,7 @@ async fn an_import_refuses_a_misspelled_attribute_and_a_missing_tenant() {
         let request = Api::of(&node)
             .request(reqwest::Method::POST, "access/import")
             .header("Content-Type", "text/csv");
-        let file = format!("user,{title},password\nann,{cell},secret\n");
+        let file = format!("username,{title},password\nann,{cell},secret\n");
         refused(answer(request.body(file)).await, 400, cause);
     }
 }

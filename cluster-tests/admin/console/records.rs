@@ -221,14 +221,15 @@ async fn one_node_with_the_api_knows_the_ends_and_losses_of_the_whole_cluster() 
 }
 
 #[tokio::test]
-async fn every_node_shows_each_failover_of_release_0_3_0_once() {
+async fn each_node_shows_the_failovers_that_it_saved_in_release_0_3_0_once() {
     let mut trio = Trio::new(Weight::Cluster, |config| config.more = api::xml(""));
     // node1 and node2 have each recorded that node3 stopped. Then both were killed.
     upgrade::start_from("c9333376", &mut trio);
     trio.wait_ready();
     let expected = [("node1", "LOST"), ("node2", "LOST"), ("node3", "STOPPED")];
-    for node in &trio.nodes {
-        wait::until_async("the node has the three failovers", SOON, async || {
+    let saved = [&expected[..], &expected[..], &expected[..2]];
+    for (node, expected) in trio.nodes.iter().zip(saved) {
+        wait::until_async("the node has its saved and the new failovers", SOON, async || {
             let all = Api::of(node).json("management/failovers").await;
             let items = all["items"].as_array()?.iter();
             let mut found: Vec<_> = items
