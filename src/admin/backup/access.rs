@@ -1,14 +1,11 @@
 //! Built-in users, roles, revoked certificates and bans in a backup.
-//!
-//! Like a position in a store, each is an `Item::AwaitsRetained` of a client id that no client can
-//! have.
 
 use std::collections::HashSet;
 
 use bytestring::ByteString;
 use troupemq_core::replica::State;
 use troupemq_core::replica::access::{self, AccessCommand, AccessTable};
-use troupemq_core::replica::backup::{Item, Part};
+use troupemq_core::replica::backup::{Item, Part, ServiceItem};
 use troupemq_session::auth::built_in::{ROLE, USER};
 
 use super::error::BackupError;
@@ -20,8 +17,6 @@ use crate::rest::ApiError;
 use crate::rest::model::Ban;
 use crate::service::bans;
 
-/// The filter is the JSON of a [`Ban`].
-const BAN_CLIENT: &str = "\0ban";
 const BATCH_MAX: usize = 256;
 const BATCH_BYTES_MAX: usize = 256 * 1024;
 
@@ -31,13 +26,8 @@ fn failed(error: ApiError) -> BackupError {
 
 pub(super) async fn ban_items(job: &Job) -> Result<Vec<Item>, BackupError> {
     let item = |ban: &Ban| {
-        let filter = serde_json::to_string(ban)
-            .map_err(std::io::Error::from)?
-            .into();
-        Ok(Item::AwaitsRetained {
-            client: ByteString::from_static(BAN_CLIENT),
-            filter,
-        })
+        let json = serde_json::to_string(ban).map_err(std::io::Error::from)?;
+        Ok(Item::from(ServiceItem::Ban(&json)))
     };
     bans::export(&job.node)
         .await
@@ -52,9 +42,8 @@ pub(super) fn count(archive: &Archive) -> Result<u64, BackupError> {
     let mut items = archive.items(Some(Part::Subscriptions));
     let mut count = 0;
     while let Some((_, item)) = items.next_item()? {
-        if let Item::AwaitsRetained { client, .. } = item {
-            count += u64::from(matches!(&*client, access::BACKUP_CLIENT | BAN_CLIENT));
-        }
+        let is_counted = |it: ServiceItem<'_>| !matches!(it, ServiceItem::Position(_));
+        count += u64::from(item.as_service_item().is_some_and(is_counted));
     }
     Ok(count)
 }
@@ -81,31 +70,27 @@ impl AccessImport {
 
     /// Returns false if the item is of another kind.
     pub(super) async fn take(&mut self, job: &Job, item: &Item) -> Result<bool, BackupError> {
-        let Item::AwaitsRetained { client, filter } = item else {
-            return Ok(false);
-        };
         let malformed = BackupError::NotABackup("a user or a ban cannot be decoded");
-        match &**client {
-            access::BACKUP_CLIENT | BAN_CLIENT if self.is_left_out => {
-                let user = filter
-                    .strip_prefix(USER)
-                    .and_then(|record| record.split_once('\0'));
-                self.left_out_users
-                    .extend(user.map(|(name, _)| name.to_owned()));
+        match item.as_service_item() {
+            None | Some(ServiceItem::Position(_)) => return Ok(false),
+            Some(left_out) if self.is_left_out => {
+                if let ServiceItem::AccessRecord { key, .. } = left_out {
+                    self.left_out_users
+                        .extend(key.strip_prefix(USER).map(str::to_owned));
+                }
                 return Ok(true);
             }
-            access::BACKUP_CLIENT => self.records.push(
-                filter
-                    .split_once('\0')
-                    .map(|(key, text)| (key.into(), text.into()))
-                    .ok_or(malformed)?,
-            ),
-            BAN_CLIENT => self
-                .bans
-                .push(serde_json::from_str(filter).map_err(|_| malformed)?),
-            _ => return Ok(false),
+            Some(ServiceItem::AccessRecord { key, text }) => {
+                self.bytes += key.len() + text.len();
+                self.records.push((key.into(), text.into()));
+            }
+            Some(ServiceItem::MalformedAccessRecord) => return Err(malformed),
+            Some(ServiceItem::Ban(json)) => {
+                self.bytes += json.len();
+                self.bans
+                    .push(serde_json::from_str(json).map_err(|_| malformed)?);
+            }
         }
-        self.bytes += filter.len();
         if self.records.len() + self.bans.len() >= BATCH_MAX || self.bytes >= BATCH_BYTES_MAX {
             self.flush(job).await?;
         }

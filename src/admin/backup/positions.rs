@@ -1,16 +1,12 @@
 //! The positions of groups and sessions in KubeMQ stores. They are restored after the stores'
 //! events.
-//!
-//! Format version 1 has no item for them. So a position is an `Item::AwaitsRetained` of a client id
-//! that no client can have, with JSON for its filter. Releases without positions ignore such an
-//! item.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
 
 use bytestring::ByteString;
 use troupemq_cluster::SubmitError;
-use troupemq_core::replica::backup::Item;
+use troupemq_core::replica::backup::{Item, ServiceItem};
 use troupemq_core::replica::channel::{
     BackupPosition, ChannelId, ChannelKey, ChannelOutcome, ChannelRefusal, Content, Pattern, Reader,
 };
@@ -21,24 +17,18 @@ use super::job::Job;
 use super::model::LeftOutReason;
 use super::report::Verdict;
 
-const CLIENT: &str = "\0position";
-
 pub(super) fn to_item(position: &BackupPosition) -> std::io::Result<Item> {
-    Ok(Item::AwaitsRetained {
-        client: ByteString::from_static(CLIENT),
-        filter: serde_json::to_string(position)?.into(),
-    })
+    let json = serde_json::to_string(position)?;
+    Ok(Item::from(ServiceItem::Position(&json)))
 }
 
 pub(super) fn from_item(item: &Item) -> Result<Option<BackupPosition>, BackupError> {
-    match item {
-        Item::AwaitsRetained { client, filter } if &**client == CLIENT => {
-            serde_json::from_str(filter)
-                .map(Some)
-                .map_err(|_| BackupError::NotABackup("a position in a store cannot be decoded"))
-        }
-        _ => Ok(None),
-    }
+    let Some(ServiceItem::Position(json)) = item.as_service_item() else {
+        return Ok(None);
+    };
+    serde_json::from_str(json)
+        .map(Some)
+        .map_err(|_| BackupError::NotABackup("a position in a store cannot be decoded"))
 }
 
 /// The stores of a backup, to tell whether their events have the same sequences in the cluster.

@@ -91,7 +91,7 @@ impl ConnectionRef {
         Self::arbiter_of(self.connection)
     }
 
-    /// The tuple by which the released routing table and dispatcher identify a connection.
+    /// The tuple by which the routing table and the dispatcher identify a connection.
     #[inline]
     pub fn key(self) -> (NodeId, Incarnation, u64) {
         (self.node, self.incarnation, self.connection)

@@ -11,9 +11,6 @@ use crate::mqtt::{Message, Origin, QoS, UserProperties};
 pub const CONTENT_OMITTED: &str = "troupemq-content-omitted";
 /// The topic in the report of a message whose own topic is unreadable.
 pub(super) const UNREADABLE_TOPIC: &str = "troupemq-damaged";
-/// The user property of a message that `awaited` made. No client can send U+0000. It is stored from
-/// cluster version 8.
-const AWAITED: &str = "\0damaged";
 
 /// The address and length of some bytes. They do not move while they are held, so no other bytes
 /// can have the same place.
@@ -69,29 +66,6 @@ pub fn marked_without_content(message: &Message) -> Arc<Message> {
         user_properties,
         ..without_content(message)
     })
-}
-
-/// Marks what is readable of a damaged message. An outbox event with it is incomplete until a
-/// peer's copy replaces it.
-pub(super) fn awaited(mut readable: Arc<Message>) -> Arc<Message> {
-    Arc::make_mut(&mut readable)
-        .user_properties
-        .insert(0, (ByteString::from_static(AWAITED), ByteString::new()));
-    readable
-}
-
-pub(super) fn is_awaited(message: &Message) -> bool {
-    message
-        .user_properties
-        .first()
-        .is_some_and(|(name, _)| name == AWAITED)
-}
-
-/// Undoes `awaited`.
-pub(super) fn remove_awaited_mark(message: &mut Arc<Message>) {
-    Arc::make_mut(message)
-        .user_properties
-        .retain(|(name, _)| name != AWAITED);
 }
 
 /// Stands for a damaged message of which nothing is readable.

@@ -20,7 +20,7 @@ const ACTOR: &[&str] = &[
     "mod",
 ];
 const REPLICA: &[&str] = &[
-    "footprint ids message rules since",
+    "footprint format/damaged ids message rules since",
     "meta",
     "records",
     "due presence",
@@ -34,7 +34,7 @@ const REPLICA: &[&str] = &[
     "large_payload",
     "time",
     "state",
-    "backup format/routing_time",
+    "backup format/backup_item format/routing_time",
     "apply",
     "mod",
 ];

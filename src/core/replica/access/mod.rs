@@ -19,7 +19,3 @@ pub const SHARD: ShardId = ShardId(0);
 
 /// The start of the keys of bans. A backup has other items for them, so it omits these records.
 pub const BANS: &str = "ban/";
-
-/// A backup has no item for a record of the table. So it is an `Item::AwaitsRetained` of this
-/// client id, which no client can have. The filter is the key, U+0000 and the text.
-pub const BACKUP_CLIENT: &str = "\0access";

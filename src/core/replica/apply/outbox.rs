@@ -11,9 +11,8 @@ use crate::fault_injection::{InjectedFault, is_injected};
 use crate::mqtt::{Message, QoS};
 use crate::replica::command::TakeCommand;
 use crate::replica::event::{Event, Outcome};
-use crate::replica::message::{
-    is_awaited, marked_without_content, place, with_payload, without_content,
-};
+use crate::replica::format::damaged::is_awaited;
+use crate::replica::message::{marked_without_content, place, with_payload, without_content};
 use crate::replica::outbox::OutboxEvent;
 use crate::replica::presence::Stamp;
 use crate::replica::queues::Slot;

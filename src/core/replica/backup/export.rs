@@ -6,7 +6,9 @@ use std::sync::Arc;
 use bytestring::ByteString;
 
 use super::cut::Cut;
-use super::item::{EntryItem, Held, Item, Owner, SessionItem, Shared, WillItem, shift_header};
+use super::item::{
+    EntryItem, Held, Item, Owner, ServiceItem, SessionItem, Shared, WillItem, shift_header,
+};
 use crate::mqtt::Message;
 use crate::mqtt::topic_name::is_bridge_state;
 use crate::replica::access::{self, Import};
@@ -263,11 +265,8 @@ impl<'a> Exporter<'a> {
                 .then_some(name),
         };
         if let Some(name) = in_effect.filter(|name| !name.starts_with(access::BANS)) {
-            let filter = format!("{name}\0{}", decode::<String>(key, value)?).into();
-            out.push(Item::AwaitsRetained {
-                client: ByteString::from_static(access::BACKUP_CLIENT),
-                filter,
-            });
+            let text = &decode::<String>(key, value)?;
+            out.push(Item::from(ServiceItem::AccessRecord { key: &name, text }));
         }
         Ok(())
     }

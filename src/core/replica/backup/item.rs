@@ -46,6 +46,21 @@ pub enum Item {
     },
 }
 
+/// An item of a service. `Item::from` and `Item::as_service_item` convert it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ServiceItem<'a> {
+    /// A user, a role or a revoked certificate.
+    AccessRecord {
+        key: &'a str,
+        text: &'a str,
+    },
+    MalformedAccessRecord,
+    /// A ban as JSON.
+    Ban(&'a str),
+    /// A position in a KubeMQ store as JSON.
+    Position(&'a str),
+}
+
 /// The parts of a backup, in the order in which they are restored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]

@@ -13,7 +13,8 @@ mod backup_test;
 pub use cut::{Cut, InTransit, Transfers};
 pub use export::{Exporter, is_statistic};
 pub use item::{
-    Counts, EntryItem, Held, Item, Owner, Part, SessionItem, Shared, WillItem, shift_header,
+    Counts, EntryItem, Held, Item, Owner, Part, ServiceItem, SessionItem, Shared, WillItem,
+    shift_header,
 };
 
 pub use super::command::restore::{Restore, Step};

@@ -4,12 +4,15 @@
 //! the fields of older ones, with values that no client can cause. Only this folder knows these
 //! encodings. Do not add one: a new command gets a new number in `command`.
 
+mod backup_item;
 mod carrier;
 mod command;
 mod connect;
+pub(super) mod damaged;
 mod delivery_count;
 mod drop;
 mod facts;
+mod keep_expired;
 mod routing_time;
 mod targets;
 

@@ -6,7 +6,7 @@ use bytestring::ByteString;
 use serde::{Deserialize, Serialize};
 
 use crate::mqtt::{GroupId, Message, SubscriptionIds};
-use crate::replica::message::{is_awaited, remove_awaited_mark};
+use crate::replica::format::damaged::{is_awaited, remove_awaited_mark};
 use crate::signal::{Dropped, Expired, Lifecycle};
 
 /// An event that every shard consumes exactly once.

@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use super::State;
 use crate::mqtt::{GroupId, Message};
+use crate::replica::format::damaged::awaited;
 use crate::replica::ids::ShardId;
-use crate::replica::message::{awaited, marked_without_content, unreadable_message};
+use crate::replica::message::{marked_without_content, unreadable_message};
 use crate::replica::payloads::DiskReader;
 use crate::replica::queues::Slot;
 use crate::replica::records::{
