@@ -500,7 +500,7 @@ fn drop_cause(text: &str) -> Cause {
             .iter()
             .copied()
             .find(|reason| reason.text() == text)
-            .and_then(of_removal)
+            .map(of_removal)
     };
     let short = || {
         let shortage = Shortage::ALL.into_iter().find(|it| it.text() == text)?;
@@ -546,8 +546,8 @@ fn of_drop(reason: DropReason) -> Cause {
     }
 }
 
-const fn of_removal(reason: RemovalReason) -> Option<Cause> {
-    Some(match reason {
+fn of_removal(reason: RemovalReason) -> Cause {
+    match reason {
         RemovalReason::GroupEnded => (
             "the shared subscription ended after this client, its last member, had left",
             "Give the members persistent sessions, or declare the shared subscription.",
@@ -574,21 +574,8 @@ const fn of_removal(reason: RemovalReason) -> Option<Cause> {
             "every stored copy was damaged",
             "Check the disks of the nodes.",
         ),
-    })
-}
-
-// A match on `RemovalReason` cannot be exhaustive outside its crate, so this makes the compiler
-// check it.
-const _: () = {
-    let mut reasons = RemovalReason::ALL;
-    while let [reason, rest @ ..] = reasons {
-        assert!(
-            of_removal(*reason).is_some(),
-            "each reason for a removal needs a text"
-        );
-        reasons = rest;
     }
-};
+}
 
 #[cfg(test)]
 mod tests {
