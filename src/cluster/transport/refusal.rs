@@ -9,7 +9,7 @@ use super::handshake::{HandshakeError, Introduction, LinkRefusal};
 /// Longer than the pause between two attempts at one address.
 const MAX_AGE_MS: u64 = 5_000;
 
-struct Refused {
+struct RefusedLink {
     address: String,
     reason: String,
     is_by_peer: bool,
@@ -50,7 +50,7 @@ struct OtherShards {
 /// cannot tell that from a peer's.
 #[derive(Default)]
 pub(super) struct LastRefusal {
-    last: Mutex<Option<Refused>>,
+    last: Mutex<Option<RefusedLink>>,
     /// When any address last had no protocol version in common with this node.
     incompatible_ms: Mutex<Option<u64>>,
     other_shards: Mutex<Option<OtherShards>>,
@@ -80,7 +80,7 @@ impl LastRefusal {
                         || last.at_ms + MAX_AGE_MS <= now_ms
                         || (is_by_peer && !last.is_by_peer)
                 });
-                last.get_or_insert_with(|| Refused {
+                last.get_or_insert_with(|| RefusedLink {
                     address: address.to_owned(),
                     // Parts of the text come from an unauthenticated peer.
                     reason: error.to_string().replace(char::is_control, " "),

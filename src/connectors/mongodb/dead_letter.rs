@@ -16,7 +16,7 @@ pub(super) const ORIGINAL_ID: &str = "id";
 pub(super) const OMITTED_BYTES: &str = "omittedPayloadBytes";
 
 /// A document that MongoDB refused.
-pub(super) struct Refused<'a> {
+pub(super) struct RefusedDocument<'a> {
     pub reception: Reception<'a>,
     /// The `_id` from the payload.
     pub payload_id: Option<&'a RawBson>,
@@ -38,13 +38,13 @@ pub(super) async fn file(
     server: &Server,
     target: &Target,
     collection: &str,
-    refused: &[Refused<'_>],
+    refused: &[RefusedDocument<'_>],
 ) -> Result<Vec<Filed>, WriteError> {
     let namespace = (target.database.as_str(), collection);
     let mut filed: Vec<Option<Filed>> = vec![None; refused.len()];
 
     // A payload's id may be invalid as `_id`, or be taken by the dead letter of another collection.
-    let under_own_id = |(index, refused): (usize, &Refused<'_>)| {
+    let under_own_id = |(index, refused): (usize, &RefusedDocument<'_>)| {
         let id = refused.payload_id?.as_raw_bson_ref();
         let letter = with_note(refused.reception.document(id), &note(target, refused));
         Some((
@@ -93,7 +93,7 @@ pub(super) async fn file(
     Ok(filed.into_iter().flatten().collect())
 }
 
-fn under_auto_id(target: &Target, refused: &Refused<'_>) -> (RawDocumentBuf, Filed) {
+fn under_auto_id(target: &Target, refused: &RefusedDocument<'_>) -> (RawDocumentBuf, Filed) {
     let id = RawBsonRef::ObjectId(refused.reception.auto_id(target));
     let mut whole_note = note(target, refused);
     if let Some(payload_id) = refused.payload_id {
@@ -114,7 +114,7 @@ fn under_auto_id(target: &Target, refused: &Refused<'_>) -> (RawDocumentBuf, Fil
     )
 }
 
-fn note(target: &Target, refused: &Refused<'_>) -> RawDocumentBuf {
+fn note(target: &Target, refused: &RefusedDocument<'_>) -> RawDocumentBuf {
     let mut note = RawDocumentBuf::new();
     note.append(cstr!("collection"), target.collection.as_str());
     note.append(cstr!("reason"), refused.reason);

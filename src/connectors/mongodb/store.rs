@@ -11,7 +11,7 @@ use troupemq_mqtt::topic_filter;
 use troupemq_server::consumer::{self, LeftOut, Reporter};
 
 use super::database::{DOCUMENT_BYTES_MAX, Server, Verdict, Write, WriteError, replacement};
-use super::dead_letter::{self, Filed, Refused};
+use super::dead_letter::{self, Filed, RefusedDocument};
 use super::document::Reception;
 use super::id_field;
 use super::metrics::Counters;
@@ -298,9 +298,9 @@ impl Store {
     ) -> Vec<(usize, Option<String>)> {
         let mut kept = Vec::new();
         let collection = self.settings.dead_letter_collection.as_str();
-        let letters: Vec<Refused<'_>> = refused
+        let letters: Vec<RefusedDocument<'_>> = refused
             .iter()
-            .map(|(record, reason)| Refused {
+            .map(|(record, reason)| RefusedDocument {
                 reception: batch[record.source],
                 payload_id: record.payload_id,
                 reason,

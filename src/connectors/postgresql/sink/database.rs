@@ -18,7 +18,7 @@ use super::letter;
 use super::row::{self, Cell};
 use super::settings::{DEAD_LETTERS, POSITIONS, SinkSettings};
 use super::statements::Statements;
-use super::table::{Blame, Refused, Row, Table, create_if_missing};
+use super::table::{Blame, InsertOutcome, Row, Table, create_if_missing};
 use super::value::{Column, Part};
 use crate::local_queue::stored_at_ms;
 use crate::postgresql::connection::{Connection, Connector};
@@ -279,7 +279,7 @@ impl Database {
             below: new.partition_point(|item| item.id.position < passed),
             violations,
         };
-        let Refused {
+        let InsertOutcome {
             at_fault,
             unclear,
             stored: rows,
@@ -452,10 +452,14 @@ impl Database {
     }
 
     /// See [`Table::insert`]. The messages at fault are in order, and precede an unclear one.
-    pub(super) async fn insert(&self, batch: &[Item], blame: Blame) -> Result<Refused, Error> {
+    pub(super) async fn insert(
+        &self,
+        batch: &[Item],
+        blame: Blame,
+    ) -> Result<InsertOutcome, Error> {
         let writes_before = self.table.count_writes(&self.connection).await?;
         let mut statements = Statements::new(&self.columns, &self.table.kinds, batch);
-        let mut refused = Refused::default();
+        let mut refused = InsertOutcome::default();
         while refused.unclear.is_none() && statements.start_round() {
             let mut round = self
                 .table

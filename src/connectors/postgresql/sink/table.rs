@@ -29,7 +29,7 @@ pub(super) struct Row<'a> {
 
 /// The index and the error of each row that was not inserted.
 #[derive(Default)]
-pub(super) struct Refused {
+pub(super) struct InsertOutcome {
     pub at_fault: Vec<(usize, String)>,
     /// The table may refuse every row like this one. No later row was inserted.
     pub unclear: Option<(usize, String)>,
@@ -171,8 +171,8 @@ impl Table {
         client: &Client,
         statements: impl Iterator<Item = Vec<Row<'a>>>,
         blame: Blame,
-    ) -> Result<Refused, Error> {
-        let mut refused = Refused::default();
+    ) -> Result<InsertOutcome, Error> {
+        let mut refused = InsertOutcome::default();
         let mut left = self
             .insert_until_refusal(client, statements, &mut refused.stored)
             .await?;
