@@ -22,9 +22,7 @@ use crate::engine::{bit_flips, folder, journal_reset};
 use crate::file_log::flushed_mark::{self, FlushedMark};
 use crate::file_log::{FileLogs, Opening};
 use crate::file_state::{self, FileStates};
-use crate::interface::error::{
-    DAMAGE_ADVICE, FULL_ADVICE, LONE_ADVICE, LONE_LOG_ADVICE, StorageError,
-};
+use crate::interface::error::{Advice, LONE_ADVICE, LONE_LOG_ADVICE, StorageError};
 use crate::interface::log::LogStore;
 use crate::interface::repair::{PurgeMarkOf, Repairs};
 use crate::interface::space::{DiskSpace, Volume, free_bytes};
@@ -531,17 +529,17 @@ impl Storage {
 
     /// Why the storage has stopped, and what the operator should do. `None` while it works.
     pub fn failure(&self) -> Option<String> {
-        let reason = self.health.failure()?;
-        if reason.contains(DAMAGE_ADVICE) && self.identity.lock().is_alone() {
-            return Some(reason.replace(DAMAGE_ADVICE, LONE_ADVICE));
-        }
-        let has_advice = reason.contains(FULL_ADVICE) || reason.contains(DAMAGE_ADVICE);
-        let advice = if has_advice {
-            ""
-        } else {
-            " (check the disk, run `troupemq storage check`, then start the node again)"
-        };
-        Some(format!("{reason}{advice}"))
+        let failure = self.health.failure()?;
+        Some(match &failure.advice {
+            Advice::Damage { finding } if self.identity.lock().is_alone() => {
+                format!("{finding}{LONE_ADVICE}")
+            }
+            Advice::Damage { .. } | Advice::FullDisk => failure.message.clone(),
+            Advice::Missing => format!(
+                "{} (check the disk, run `troupemq storage check`, then start the node again)",
+                failure.message
+            ),
+        })
     }
 
     /// Flushes the memtables of idle databases to free memory, and poisons the storage if a

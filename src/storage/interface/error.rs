@@ -91,6 +91,17 @@ pub enum StorageError {
     Engine(String),
 }
 
+/// The advice that ends the message of an error.
+#[derive(Debug)]
+pub(crate) enum Advice {
+    /// `DAMAGE_ADVICE`, which follows `finding`.
+    Damage { finding: String },
+    /// `FULL_ADVICE`.
+    FullDisk,
+    /// The message has neither.
+    Missing,
+}
+
 /// The error for an operation on a storage that was closed.
 pub(crate) fn closed() -> StorageError {
     StorageError::Poisoned("it was closed".into())
@@ -128,6 +139,18 @@ impl StorageError {
 
     pub(crate) fn is_damage(&self) -> bool {
         matches!(self, Self::Damaged { .. })
+    }
+
+    /// For an error that stops the storage. If that is `Poisoned`, it comes from the engine.
+    pub(crate) fn advice(&self) -> Advice {
+        match self {
+            Self::Damaged { what, .. } if !damage_advice(what).is_empty() => Advice::Damage {
+                finding: self.finding(),
+            },
+            Self::Io { source, .. } if !io_advice(source).is_empty() => Advice::FullDisk,
+            Self::Poisoned(_) => Advice::FullDisk,
+            _ => Advice::Missing,
+        }
     }
 
     /// The message without the advice to run a command, for damage that the node handles itself.

@@ -9,7 +9,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use super::damage::Damage;
-use super::error::StorageError;
+use super::error::{Advice, StorageError};
 use crate::telemetry::histogram::{Histogram, SECONDS};
 
 /// A snapshot of the storage's counters.
@@ -51,11 +51,18 @@ pub(crate) struct Health {
     flush_us_total: AtomicU64,
     last_flush_us: AtomicU64,
     log_bytes_appended: AtomicU64,
-    poison: OnceLock<String>,
+    poison: OnceLock<Failure>,
     damage: Mutex<Option<Damage>>,
     /// Damage in groups that nothing but maintenance reads.
     ignored: OnceLock<Damage>,
     unreadable_log: OnceLock<String>,
+}
+
+/// The error that has poisoned the storage.
+#[derive(Debug)]
+pub(crate) struct Failure {
+    pub(crate) message: String,
+    pub(crate) advice: Advice,
 }
 
 impl Default for Health {
@@ -94,7 +101,11 @@ impl Health {
             return;
         }
         self.note_damage(reason);
-        if self.poison.set(reason.to_string()).is_ok() {
+        let failure = Failure {
+            message: reason.to_string(),
+            advice: reason.advice(),
+        };
+        if self.poison.set(failure).is_ok() {
             tracing::error!(%reason, "storage stopped: cannot read or write the data directory");
         }
     }
@@ -136,14 +147,14 @@ impl Health {
     }
 
     /// Why the storage was poisoned.
-    pub(crate) fn failure(&self) -> Option<&str> {
-        self.poison.get().map(String::as_str)
+    pub(crate) fn failure(&self) -> Option<&Failure> {
+        self.poison.get()
     }
 
     pub(crate) fn check(&self) -> Result<(), StorageError> {
-        self.poison
-            .get()
-            .map_or(Ok(()), |reason| Err(StorageError::Poisoned(reason.clone())))
+        self.poison.get().map_or(Ok(()), |failure| {
+            Err(StorageError::Poisoned(failure.message.clone()))
+        })
     }
 
     /// Flush durations.
