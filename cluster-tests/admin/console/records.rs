@@ -229,15 +229,19 @@ async fn each_node_shows_the_failovers_that_it_saved_in_release_0_3_0_once() {
     let expected = [("node1", "LOST"), ("node2", "LOST"), ("node3", "STOPPED")];
     let saved = [&expected[..], &expected[..], &expected[..2]];
     for (node, expected) in trio.nodes.iter().zip(saved) {
-        wait::until_async("the node has its saved and the new failovers", SOON, async || {
-            let all = Api::of(node).json("management/failovers").await;
-            let items = all["items"].as_array()?.iter();
-            let mut found: Vec<_> = items
-                .map(|it| (it["node"].as_str().unwrap(), it["cause"].as_str().unwrap()))
-                .collect();
-            found.sort_unstable();
-            (found == expected).then_some(())
-        })
+        wait::until_async(
+            "the node has its saved and the new failovers",
+            SOON,
+            async || {
+                let all = Api::of(node).json("management/failovers").await;
+                let items = all["items"].as_array()?.iter();
+                let mut found: Vec<_> = items
+                    .map(|it| (it["node"].as_str().unwrap(), it["cause"].as_str().unwrap()))
+                    .collect();
+                found.sort_unstable();
+                (found == expected).then_some(())
+            },
+        )
         .await;
     }
 }

@@ -13,7 +13,7 @@
 //!   majority runs this program, so that old data also opens with a dead member.
 //! * Each node writes the release that the cluster version needs into its data directory, so that an
 //!   older program can refuse the data and name that release.
-//! * Released encodings never change. A new kind is a new variant at the end, with its version in
+//! * The encodings of a release never change. A new kind is a new variant at the end, with its version in
 //!   `since`. Fields are never added.
 
 use std::sync::Arc;

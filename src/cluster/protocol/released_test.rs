@@ -1,4 +1,4 @@
-//! Pins the released encodings, which stored logs and older peers depend on.
+//! Pins the encodings of all releases, which stored logs and older peers depend on.
 //!
 //! A failure means that a field or variant was inserted, removed or changed. Add new kinds as
 //! variants at the end (see `membership::versions`).

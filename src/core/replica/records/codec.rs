@@ -1,6 +1,6 @@
 //! Encodes and decodes the values of records.
 //!
-//! A value is one byte of format version followed by the fields in bincode. A released format never
+//! A value is one byte of format version followed by the fields in bincode. The format of a release never
 //! changes: a new one is added, and the old one stays readable. A stored payload has one record per
 //! part (see `payloads`), which holds the format version, the total length (u64, big-endian)
 //! and the bytes.
