@@ -21,13 +21,13 @@ use crate::common::new_runtime;
 
 const INBOX_BYTES: usize = 64 * 1024;
 /// A session expiry longer than any scene.
-pub const SESSION_S: u32 = 3600;
+pub(crate) const SESSION_S: u32 = 3600;
 /// A session that ends with its connection, so its messages are not stored.
-pub const LIVE_S: u32 = 0;
+pub(crate) const LIVE_S: u32 = 0;
 const ANALYST: &str = "analyst";
 const POLL: Duration = Duration::from_millis(5);
 
-pub struct Analyst {
+pub(crate) struct Analyst {
     /// The number of messages for which `counts` returned true.
     counted: Arc<AtomicU64>,
     stop: oneshot::Sender<()>,
@@ -37,7 +37,7 @@ pub struct Analyst {
 impl Analyst {
     /// Connects with the given session expiry, subscribes with QoS 1 if there is a filter, and
     /// reads until stopped. `counts` sees every message and decides whether to count it.
-    pub fn start(
+    pub(crate) fn start(
         server: SocketAddr,
         session_s: u32,
         filter: Option<&'static str>,
@@ -51,7 +51,7 @@ impl Analyst {
 
     /// Like `start`, with a clean session that also gets the retained messages. It returns before
     /// the SUBACK.
-    pub fn with_retained(
+    pub(crate) fn with_retained(
         server: SocketAddr,
         id: &'static str,
         filters: &'static [&'static str],
@@ -93,12 +93,12 @@ impl Analyst {
         })
     }
 
-    pub fn counted(&self) -> u64 {
+    pub(crate) fn counted(&self) -> u64 {
         self.counted.load(Ordering::Acquire)
     }
 
     /// Waits until `count` messages are counted. Returns the time taken, or `None` on timeout.
-    pub fn wait_for(&self, count: u64, within: Duration) -> Option<Duration> {
+    pub(crate) fn wait_for(&self, count: u64, within: Duration) -> Option<Duration> {
         let began = Instant::now();
         while self.counted() < count {
             if began.elapsed() > within || self.thread.is_finished() {
@@ -110,14 +110,14 @@ impl Analyst {
     }
 
     /// Ends the connection.
-    pub fn finish(self) -> Result<(), Failure> {
+    pub(crate) fn finish(self) -> Result<(), Failure> {
         let _ = self.stop.send(());
         self.thread.join().map_err(|_| "the analyst panicked")?
     }
 }
 
 /// Subscribes and disconnects, leaving a session that only queues.
-pub async fn away(server: SocketAddr, filter: &str) -> Result<(), Failure> {
+pub(crate) async fn away(server: SocketAddr, filter: &str) -> Result<(), Failure> {
     let mut client = client::connect(server, ANALYST, false, SESSION_S).await?;
     client.subscribe(filter, QoS::AtLeastOnce).await?;
     Ok(client.disconnect().await?)

@@ -57,7 +57,7 @@ struct Reading {
     resident_mib: f64,
 }
 
-pub fn run(settings: &Settings, nodes: usize, report: &mut Report) -> Result<(), Failure> {
+pub(crate) fn run(settings: &Settings, nodes: usize, report: &mut Report) -> Result<(), Failure> {
     const VARIANTS: [Variant; 3] = [Variant::Off, Variant::Reads, Variant::Away];
     let mut readings: [Vec<Reading>; 3] = Default::default();
     for round in 0..settings.rounds {

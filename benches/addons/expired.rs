@@ -34,7 +34,7 @@ struct Seen {
     noticed: Times,
 }
 
-pub fn run(settings: &Settings, nodes: usize, report: &mut Report) -> Result<(), Failure> {
+pub(crate) fn run(settings: &Settings, nodes: usize, report: &mut Report) -> Result<(), Failure> {
     let more = addon("expired-messages-topic", true);
     let shape = Shape {
         nodes,

@@ -13,7 +13,7 @@ mod storm;
 use self::settings::Settings;
 use crate::common::suite::{Order, Scene, Suite};
 
-pub const SUITE: Suite = Suite {
+pub(crate) const SUITE: Suite = Suite {
     scenes: &[
         Scene::new(
             "storm",

@@ -52,7 +52,7 @@ struct Reading {
 /// Payloads by client id.
 type Messages = HashMap<String, Bytes>;
 
-pub fn run(settings: &Settings, nodes: usize, report: &mut Report) -> Result<(), Failure> {
+pub(crate) fn run(settings: &Settings, nodes: usize, report: &mut Report) -> Result<(), Failure> {
     let more = addon("presence-topic", true);
     let count = settings.snapshot;
     let trio = Trio::start_as(

@@ -53,7 +53,7 @@ impl Table {
     }
 }
 
-pub fn run(settings: &Settings, nodes: usize, report: &mut Report) -> Result<(), Failure> {
+pub(crate) fn run(settings: &Settings, nodes: usize, report: &mut Report) -> Result<(), Failure> {
     let what = format!(
         "subscriber to `$presence/#`, storm of {} clients, {nodes} node(s)",
         settings.clients

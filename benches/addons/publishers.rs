@@ -17,16 +17,16 @@ const PUBACK: u8 = 4;
 const INBOX_BYTES: usize = 4 * 1024;
 
 /// Returns the next message to publish, or `None` when there are no more.
-pub type Next = Rc<dyn Fn() -> Option<Message>>;
+pub(crate) type Next = Rc<dyn Fn() -> Option<Message>>;
 
-pub struct Message {
+pub(crate) struct Message {
     pub topic: String,
     pub payload: Vec<u8>,
     pub expiry_s: Option<u32>,
 }
 
 /// Running publishers, on this thread's `LocalSet`.
-pub struct Publishers {
+pub(crate) struct Publishers {
     acknowledged: Rc<Cell<u64>>,
     tasks: Vec<JoinHandle<Result<(), Failure>>>,
 }
@@ -34,7 +34,7 @@ pub struct Publishers {
 impl Publishers {
     /// Connects `count` publishers, round-robin over the nodes. They publish until `next` returns
     /// `None`.
-    pub async fn start(
+    pub(crate) async fn start(
         count: usize,
         window: usize,
         nodes: &[SocketAddr],
@@ -64,12 +64,12 @@ impl Publishers {
         })
     }
 
-    pub fn acknowledged(&self) -> u64 {
+    pub(crate) fn acknowledged(&self) -> u64 {
         self.acknowledged.get()
     }
 
     /// Waits until all messages are acknowledged, and returns their number.
-    pub async fn finish(self) -> Result<u64, Failure> {
+    pub(crate) async fn finish(self) -> Result<u64, Failure> {
         for task in self.tasks {
             task.await??;
         }

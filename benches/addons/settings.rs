@@ -19,7 +19,7 @@ use crate::common::{Failure, proc};
 /// File descriptors that a process needs in addition to its connections.
 const SPARE_FILES: usize = 200;
 
-pub struct Settings {
+pub(crate) struct Settings {
     pub quick: bool,
     pub seed: u64,
     pub program: Program,
@@ -49,7 +49,7 @@ pub struct Settings {
 }
 
 impl Settings {
-    pub fn read() -> Result<Self, Failure> {
+    pub(crate) fn read() -> Result<Self, Failure> {
         let cores = std::thread::available_parallelism().map_or(2, usize::from);
         let settings = Self {
             quick: environment::is_quick(),
@@ -105,6 +105,6 @@ impl Settings {
 }
 
 /// The section that switches one add-on on or off.
-pub fn addon(element: &str, on: bool) -> String {
+pub(crate) fn addon(element: &str, on: bool) -> String {
     format!("    <mqtt-addons><{element}><enabled>{on}</enabled></{element}></mqtt-addons>\n")
 }

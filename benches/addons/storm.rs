@@ -17,10 +17,10 @@ use crate::common::rounds::{alternate, median};
 
 /// The target, as a fraction of the rate with the add-on off.
 const GOAL: f64 = 0.85;
-pub const EVENTS_WITHIN: Duration = Duration::from_secs(120);
+pub(crate) const EVENTS_WITHIN: Duration = Duration::from_secs(120);
 const TOPIC: &str = "$client-events/all/client-id/bench-";
 
-pub struct Reading {
+pub(crate) struct Reading {
     /// Connections per second.
     rate: f64,
     /// CPU time of all nodes per connection.
@@ -29,7 +29,7 @@ pub struct Reading {
     lag: Duration,
 }
 
-pub fn run(settings: &Settings, nodes: usize, report: &mut Report) -> Result<(), Failure> {
+pub(crate) fn run(settings: &Settings, nodes: usize, report: &mut Report) -> Result<(), Failure> {
     let what = format!(
         "`$client-events`, storm of {} clients, {nodes} node(s)",
         settings.clients
@@ -40,7 +40,7 @@ pub fn run(settings: &Settings, nodes: usize, report: &mut Report) -> Result<(),
 }
 
 /// Reports the median rate of the storms for which `measure` gets true, against that of the others.
-pub fn compare(
+pub(crate) fn compare(
     settings: &Settings,
     what: &str,
     report: &mut Report,
@@ -127,7 +127,7 @@ fn measure(settings: &Settings, nodes: usize, on: bool) -> Result<Reading, Failu
 
 /// Runs one storm. An analyst must count each connect while all clients are connected, and then
 /// each disconnect.
-pub fn drive(
+pub(crate) fn drive(
     settings: &Settings,
     trio: &Trio,
     analyst: Option<&Analyst>,

@@ -47,7 +47,7 @@ impl Drop for Cgroup {
     }
 }
 
-pub fn run(run: &mut Run<'_>) -> Result<(), Failure> {
+pub(crate) fn run(run: &mut Run<'_>) -> Result<(), Failure> {
     // Declared first, so that the nodes end before their groups are removed.
     let groups = (0..run.nodes)
         .map(Cgroup::create)

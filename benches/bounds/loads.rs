@@ -11,14 +11,14 @@ use crate::common::Failure;
 use crate::common::blocking_client::Client;
 use crate::common::environment::Program;
 
-pub const FIRMWARE_BYTES: usize = 1_000_000;
-pub const QUEUED_BYTES: usize = 200_000;
+pub(crate) const FIRMWARE_BYTES: usize = 1_000_000;
+pub(crate) const QUEUED_BYTES: usize = 200_000;
 /// The offline sessions that large messages are queued for.
-pub const SESSIONS: usize = 400;
+pub(crate) const SESSIONS: usize = 400;
 const THREADS: usize = 16;
 
 /// Bytes that do not compress.
-pub fn payload(bytes: usize) -> Vec<u8> {
+pub(crate) fn payload(bytes: usize) -> Vec<u8> {
     (0..bytes).map(|_| rand::random()).collect()
 }
 
@@ -37,7 +37,7 @@ fn each(nodes: &[SocketAddr], count: usize, visit: impl Fn(SocketAddr, usize) + 
 }
 
 /// Creates offline sessions that subscribe to `<name>/all`, or else each to `<name>/<number>`.
-pub fn sessions(nodes: &[SocketAddr], name: &str, count: usize, common_topic: bool) {
+pub(crate) fn sessions(nodes: &[SocketAddr], name: &str, count: usize, common_topic: bool) {
     each(nodes, count, |node, number| {
         let mut client = Client::connect(node, &format!("{name}-{number}"), true);
         client.subscribe(&if common_topic {
@@ -49,7 +49,7 @@ pub fn sessions(nodes: &[SocketAddr], name: &str, count: usize, common_topic: bo
     });
 }
 
-pub fn publish_firmware(node: SocketAddr, name: &str) -> Vec<u8> {
+pub(crate) fn publish_firmware(node: SocketAddr, name: &str) -> Vec<u8> {
     let mut publisher = Client::connect(node, &format!("{name}-publisher"), false);
     let firmware = payload(FIRMWARE_BYTES);
     publisher.publish(&format!("{name}/all"), &firmware);
@@ -58,7 +58,7 @@ pub fn publish_firmware(node: SocketAddr, name: &str) -> Vec<u8> {
 }
 
 /// Resumes each session and checks its message.
-pub fn receive_firmware(nodes: &[SocketAddr], name: &str, count: usize, firmware: &[u8]) {
+pub(crate) fn receive_firmware(nodes: &[SocketAddr], name: &str, count: usize, firmware: &[u8]) {
     each(nodes, count, |node, number| {
         let mut client = Client::connect(node, &format!("{name}-{number}"), true);
         client.receive(1, |_, payload| {
@@ -69,7 +69,7 @@ pub fn receive_firmware(nodes: &[SocketAddr], name: &str, count: usize, firmware
 }
 
 /// Queues large messages for the `SESSIONS`. With a deadline, all expire within a second of it.
-pub fn queue(node: SocketAddr, name: &str, messages: usize, deadline: Option<Instant>) {
+pub(crate) fn queue(node: SocketAddr, name: &str, messages: usize, deadline: Option<Instant>) {
     let mut publisher = Client::connect(node, &format!("{name}-publisher"), false);
     let payload = payload(QUEUED_BYTES);
     publisher.window = 16;
@@ -84,7 +84,7 @@ pub fn queue(node: SocketAddr, name: &str, messages: usize, deadline: Option<Ins
 }
 
 /// Publishes 500 kB messages to ten clean sessions that never read, and returns those.
-pub fn stall(nodes: &[SocketAddr], messages: usize) -> Vec<Client> {
+pub(crate) fn stall(nodes: &[SocketAddr], messages: usize) -> Vec<Client> {
     let subscribe = |number| {
         let mut client = Client::connect(nodes[0], &format!("stalled-{number}"), false);
         client.subscribe(&format!("stalled/{number}"));
@@ -103,7 +103,7 @@ pub fn stall(nodes: &[SocketAddr], messages: usize) -> Vec<Client> {
 
 /// Runs `troupemq bench` with 100 publishers. Returns the received messages per second, and the
 /// lost ones.
-pub fn flood(
+pub(crate) fn flood(
     program: &Program,
     nodes: &[SocketAddr],
     arguments: &str,

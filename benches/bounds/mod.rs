@@ -13,7 +13,7 @@ mod volume;
 use crate::common::environment::pick;
 use crate::common::suite::{Order, Scene, Suite};
 
-pub const SUITE: Suite = Suite {
+pub(crate) const SUITE: Suite = Suite {
     scenes: &[
         Scene::new(
             "firmware",

@@ -12,15 +12,15 @@ use crate::common::measure::{self, MIB};
 use crate::common::nodes::Node;
 use crate::common::suite::Run;
 
-pub const QUEUED: &str = "com_hivemq_messages_queued_count";
+pub(crate) const QUEUED: &str = "com_hivemq_messages_queued_count";
 /// 1 GB in messages of `QUEUED_BYTES`.
-pub const GIGABYTE: usize = 5_000;
+pub(crate) const GIGABYTE: usize = 5_000;
 
 const BUDGET_AND_REPORTS: &str = "<resources><memory-budget>384MiB</memory-budget></resources>\
     <mqtt-addons><dropped-messages-topic><enabled>true</enabled></dropped-messages-topic></mqtt-addons>";
 
 /// One message of 1 MB for many offline sessions.
-pub fn firmware(run: &mut Run<'_>) -> Result<(), Failure> {
+pub(crate) fn firmware(run: &mut Run<'_>) -> Result<(), Failure> {
     for sessions in [4_000, 40_000].map(|sessions| sessions / divisor()) {
         let trio = run.start(QUEUE_MAX, "")?;
         let nodes = trio.mqtt();
@@ -55,7 +55,7 @@ pub fn firmware(run: &mut Run<'_>) -> Result<(), Failure> {
 }
 
 /// 1 GB of queued messages expire in the same second.
-pub fn expiry(run: &mut Run<'_>) -> Result<(), Failure> {
+pub(crate) fn expiry(run: &mut Run<'_>) -> Result<(), Failure> {
     let messages = GIGABYTE / divisor();
     for is_stopped in [false, true] {
         let mut trio = run.start(QUEUE_MAX, "")?;
@@ -104,7 +104,7 @@ pub fn expiry(run: &mut Run<'_>) -> Result<(), Failure> {
 }
 
 /// Ten clean sessions stop reading. The budget is the default for a memory limit of 512 MiB.
-pub fn stalled(run: &mut Run<'_>) -> Result<(), Failure> {
+pub(crate) fn stalled(run: &mut Run<'_>) -> Result<(), Failure> {
     let trio = run.start(QUEUE_MAX, BUDGET_AND_REPORTS)?;
     let messages = 900 / divisor();
     let mut watcher = Client::connect(trio.mqtt()[0], "watcher", false);
@@ -128,7 +128,7 @@ pub fn stalled(run: &mut Run<'_>) -> Result<(), Failure> {
 }
 
 /// Publishers at full speed, compared with publishers that wait for the consumer.
-pub fn backpressure(run: &mut Run<'_>) -> Result<(), Failure> {
+pub(crate) fn backpressure(run: &mut Run<'_>) -> Result<(), Failure> {
     let trio = run.start(QUEUE_MAX, "")?;
     let seconds = pick(5, 1);
     let consumers = [
@@ -165,7 +165,7 @@ pub fn backpressure(run: &mut Run<'_>) -> Result<(), Failure> {
 
 /// A healthy subscriber beside a watcher of `#` that takes 40 messages a second, compared with one
 /// alone.
-pub fn watcher(run: &mut Run<'_>) -> Result<(), Failure> {
+pub(crate) fn watcher(run: &mut Run<'_>) -> Result<(), Failure> {
     let trio = run.start(QUEUE_MAX, "")?;
     let seconds = pick(2, 1);
     let program = run.program;
@@ -234,7 +234,7 @@ pub fn watcher(run: &mut Run<'_>) -> Result<(), Failure> {
 }
 
 /// Bytes written per byte of payload, including the log and compaction.
-pub fn writes(run: &mut Run<'_>) -> Result<(), Failure> {
+pub(crate) fn writes(run: &mut Run<'_>) -> Result<(), Failure> {
     let mut factors = Vec::new();
     let sizes = [GIGABYTE / 10, GIGABYTE].map(|messages| messages / divisor());
     for messages in sizes {

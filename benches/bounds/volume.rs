@@ -40,7 +40,7 @@ impl Drop for Volume {
     }
 }
 
-pub fn run(run: &mut Run<'_>) -> Result<(), Failure> {
+pub(crate) fn run(run: &mut Run<'_>) -> Result<(), Failure> {
     let mut trio = run.start(QUEUE_MAX, "")?;
     trio.nodes.iter_mut().for_each(Node::reap);
     let _volumes = trio

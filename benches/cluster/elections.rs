@@ -20,7 +20,7 @@ use crate::common::report::Report;
 const STORM: usize = 64;
 const LONGER: u32 = 2;
 
-pub fn run(settings: &Settings, report: &mut Report) -> Result<(), Failure> {
+pub(crate) fn run(settings: &Settings, report: &mut Report) -> Result<(), Failure> {
     let runtime = new_runtime()?;
     for program in &settings.programs {
         let trio = Trio::start(program, 10_000_000)?;

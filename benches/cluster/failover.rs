@@ -39,7 +39,7 @@ enum Loss {
     Silence,
 }
 
-pub fn kill(settings: &Settings, report: &mut Report) -> Result<(), Failure> {
+pub(crate) fn kill(settings: &Settings, report: &mut Report) -> Result<(), Failure> {
     scene(
         settings,
         report,
@@ -50,7 +50,7 @@ pub fn kill(settings: &Settings, report: &mut Report) -> Result<(), Failure> {
     )
 }
 
-pub fn silence(settings: &Settings, report: &mut Report) -> Result<(), Failure> {
+pub(crate) fn silence(settings: &Settings, report: &mut Report) -> Result<(), Failure> {
     scene(
         settings,
         report,

@@ -10,7 +10,7 @@ mod settings;
 use self::settings::Settings;
 use crate::common::suite::{Scene, Suite};
 
-pub const SUITE: Suite = Suite {
+pub(crate) const SUITE: Suite = Suite {
     scenes: &[
         Scene::new("kill", "failover after a kill", |run| {
             failover::kill(&Settings::read()?, run.report)

@@ -31,7 +31,7 @@ const P99_GOAL_MS: f64 = 25.0;
 
 /// The parameters of one load.
 #[derive(Clone)]
-pub struct Plan {
+pub(crate) struct Plan {
     pub publishers: usize,
     pub window: u16,
     pub payload_bytes: usize,
@@ -42,7 +42,7 @@ pub struct Plan {
     pub offered: Option<usize>,
 }
 
-pub fn run(settings: &Settings, report: &mut Report) -> Result<(), Failure> {
+pub(crate) fn run(settings: &Settings, report: &mut Report) -> Result<(), Failure> {
     let plan = |qos, online, offered: Option<usize>| Plan {
         publishers: settings.publishers,
         window: if offered.is_some() {
@@ -199,7 +199,7 @@ fn measure(trio: &Trio, plan: &Plan, during: Duration) -> Result<Reading, Failur
 
 /// The result of a load.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Outcome {
+pub(crate) struct Outcome {
     pub acknowledged: u64,
     pub refused: u64,
     /// For online receivers: messages that were acknowledged but never received, or received out of
@@ -208,7 +208,7 @@ pub struct Outcome {
 }
 
 /// All clients of a plan.
-pub struct Load {
+pub(crate) struct Load {
     shared: Rc<Shared>,
     publishers: Vec<JoinHandle<Result<(), Failure>>>,
     receivers: Vec<JoinHandle<Result<(), Failure>>>,
@@ -227,7 +227,7 @@ struct Shared {
 
 impl Load {
     /// Connects all clients and publishes for `during`.
-    pub async fn start(
+    pub(crate) async fn start(
         plan: &Plan,
         addresses: &[SocketAddr],
         during: Duration,
@@ -279,7 +279,7 @@ impl Load {
     }
 
     /// Waits until all publishers are done and everything that was acknowledged is received.
-    pub async fn finish(self) -> Result<Outcome, Failure> {
+    pub(crate) async fn finish(self) -> Result<Outcome, Failure> {
         for publisher in self.publishers {
             publisher.await??;
         }

@@ -24,7 +24,7 @@ const RETRY: Duration = Duration::from_millis(20);
 const HANDSHAKES: usize = 96;
 const CONNECT_TRIES: usize = 50;
 
-pub fn run(settings: &Settings, report: &mut Report) -> Result<(), Failure> {
+pub(crate) fn run(settings: &Settings, report: &mut Report) -> Result<(), Failure> {
     let runtime = new_runtime()?;
     for program in &settings.programs {
         let Program { name, .. } = program;

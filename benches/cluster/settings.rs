@@ -15,7 +15,7 @@ use std::time::Duration;
 use crate::common::Failure;
 use crate::common::environment::{Program, number, pick, text};
 
-pub struct Settings {
+pub(crate) struct Settings {
     /// The one under test comes last.
     pub programs: Vec<Program>,
     pub kills: usize,
@@ -33,7 +33,7 @@ pub struct Settings {
 }
 
 impl Settings {
-    pub fn read() -> Result<Self, Failure> {
+    pub(crate) fn read() -> Result<Self, Failure> {
         let mut programs = vec![Program::under_test()?];
         if let Some(base) = text("TROUPEMQ_BENCH_BASE") {
             programs.insert(0, Program::at("before", base.into())?);

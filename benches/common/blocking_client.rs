@@ -17,7 +17,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 const SESSION_EXPIRY_S: u32 = 100_000;
 const INBOX_BYTES: usize = 64 * 1024;
 
-pub struct Client {
+pub(crate) struct Client {
     runtime: Runtime,
     client: troupemq_load::Client,
     out: Vec<u8>,
@@ -31,7 +31,7 @@ pub struct Client {
 
 impl Client {
     /// Connects; a persistent session is resumed or made.
-    pub fn connect(server: SocketAddr, id: &str, persistent: bool) -> Self {
+    pub(crate) fn connect(server: SocketAddr, id: &str, persistent: bool) -> Self {
         let session = if persistent {
             Session::kept(SESSION_EXPIRY_S)
         } else {
@@ -60,7 +60,7 @@ impl Client {
     }
 
     /// Whether the server accepts a client.
-    pub fn is_served(server: SocketAddr) -> bool {
+    pub(crate) fn is_served(server: SocketAddr) -> bool {
         let runtime = new_runtime().expect("a runtime");
         runtime
             .block_on(troupemq_load::Client::open(
@@ -72,14 +72,14 @@ impl Client {
             .is_ok()
     }
 
-    pub fn subscribe(&mut self, filter: &str) {
+    pub(crate) fn subscribe(&mut self, filter: &str) {
         self.runtime
             .block_on(self.client.subscribe(filter, QoS::AtLeastOnce))
             .expect("a subscription");
     }
 
     /// Subscribes or unsubscribes while messages arrive. `receive` skips the answer.
-    pub fn set_subscribed(&mut self, filter: &str, is_subscribed: bool) {
+    pub(crate) fn set_subscribed(&mut self, filter: &str, is_subscribed: bool) {
         let packet = if is_subscribed {
             client::subscribe(filter, RetainHandling::DoNotSend)
         } else {
@@ -95,7 +95,7 @@ impl Client {
     }
 
     /// Sends a QoS 1 message as soon as the window has room.
-    pub fn publish(&mut self, topic: &str, payload: &[u8]) {
+    pub(crate) fn publish(&mut self, topic: &str, payload: &[u8]) {
         if self.in_flight >= self.window {
             self.flush();
             self.take_acknowledgement();
@@ -112,14 +112,14 @@ impl Client {
     }
 
     /// Publishes one message, and returns false if the broker refuses it.
-    pub fn is_accepted(&mut self, topic: &str, payload: &[u8]) -> bool {
+    pub(crate) fn is_accepted(&mut self, topic: &str, payload: &[u8]) -> bool {
         self.await_acknowledgements();
         self.publish(topic, payload);
         self.in_flight = 0;
         matches!(self.next(), Packet::Puback(ack) if !ack.reason_code.is_error())
     }
 
-    pub fn await_acknowledgements(&mut self) {
+    pub(crate) fn await_acknowledgements(&mut self) {
         self.flush();
         while self.in_flight > 0 {
             self.take_acknowledgement();
@@ -127,7 +127,7 @@ impl Client {
     }
 
     /// Receives and acknowledges `count` messages, passing each topic and payload to `visit`.
-    pub fn receive(&mut self, count: usize, mut visit: impl FnMut(&[u8], &[u8])) {
+    pub(crate) fn receive(&mut self, count: usize, mut visit: impl FnMut(&[u8], &[u8])) {
         for _ in 0..count {
             let publish = self.next_publish();
             visit(publish.topic.as_bytes(), &publish.payload);
@@ -136,14 +136,14 @@ impl Client {
     }
 
     /// Receives one message, and closes without acknowledging it.
-    pub fn glance(mut self, visit: impl FnOnce(&[u8], &[u8])) {
+    pub(crate) fn glance(mut self, visit: impl FnOnce(&[u8], &[u8])) {
         let publish = self.next_publish();
         visit(publish.topic.as_bytes(), &publish.payload);
         self.out.clear();
     }
 
     /// Disconnects and waits for the close, after which all earlier packets have been handled.
-    pub fn disconnect(self) {
+    pub(crate) fn disconnect(self) {
         self.runtime
             .block_on(self.client.disconnect())
             .expect("sent");

@@ -8,18 +8,18 @@ use troupemq_load::{Session, Target, TargetPlan};
 use troupemq_mqtt::packet::{RetainHandling, Subscribe, SubscriptionOptions, SubscriptionRequest};
 use troupemq_mqtt::{Packet, ProtocolVersion, QoS};
 
-pub use troupemq_load::{Client, encode, publish};
+pub(crate) use troupemq_load::{Client, encode, publish};
 
 use crate::Failure;
 
-pub const VERSION: ProtocolVersion = ProtocolVersion::V5;
+pub(crate) const VERSION: ProtocolVersion = ProtocolVersion::V5;
 /// Timeout for a CONNACK.
 const CONNECT_WITHIN: Duration = Duration::from_secs(3);
 /// Longer than any scene.
 const KEEP_ALIVE_S: u16 = 600;
 
 /// A SUBSCRIBE for one filter with QoS 1.
-pub fn subscribe(filter: &str, retain_handling: RetainHandling) -> Packet {
+pub(crate) fn subscribe(filter: &str, retain_handling: RetainHandling) -> Packet {
     let options = SubscriptionOptions {
         qos: QoS::AtLeastOnce,
         no_local: false,
@@ -38,7 +38,7 @@ pub fn subscribe(filter: &str, retain_handling: RetainHandling) -> Packet {
 }
 
 /// Connects with a session expiry of `session_s`.
-pub async fn connect(
+pub(crate) async fn connect(
     server: SocketAddr,
     id: &str,
     clean_start: bool,

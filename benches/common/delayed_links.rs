@@ -11,11 +11,15 @@ use super::Failure;
 use super::process::Process;
 
 /// One proxy for each node.
-pub struct DelayedLinks(Vec<Process>);
+pub(crate) struct DelayedLinks(Vec<Process>);
 
 impl DelayedLinks {
     /// The links have no delay at first.
-    pub fn start(program: &Path, advertised: &[u16], bound: &[u16]) -> Result<Self, Failure> {
+    pub(crate) fn start(
+        program: &Path,
+        advertised: &[u16],
+        bound: &[u16],
+    ) -> Result<Self, Failure> {
         let start = |(advertised, bound): (&u16, &u16)| {
             Process::start(
                 Command::new(program)
@@ -32,7 +36,7 @@ impl DelayedLinks {
     }
 
     /// Adds this time to the round trip of every link, half of it in each direction.
-    pub fn lengthen(&self, by: Duration) -> Result<(), Failure> {
+    pub(crate) fn lengthen(&self, by: Duration) -> Result<(), Failure> {
         for proxy in &self.0 {
             let mut child = proxy.child();
             let input = child.stdin.as_mut().expect("a pipe");

@@ -17,11 +17,11 @@ use std::sync::LazyLock;
 use super::Failure;
 
 /// The program that Cargo built with the benchmarks: `target/PROFILE/troupemq`.
-pub const BUILT_PROGRAM: &str = env!("CARGO_BIN_EXE_troupemq");
+pub(crate) const BUILT_PROGRAM: &str = env!("CARGO_BIN_EXE_troupemq");
 
 /// A broker binary.
 #[derive(Debug, Clone)]
-pub struct Program {
+pub(crate) struct Program {
     /// How the report names it.
     pub name: &'static str,
     pub path: PathBuf,
@@ -29,7 +29,7 @@ pub struct Program {
 
 impl Program {
     /// `TROUPEMQ_BENCH_BROKER`, or else `target/release/troupemq`.
-    pub fn under_test() -> Result<Self, Failure> {
+    pub(crate) fn under_test() -> Result<Self, Failure> {
         let path = match text("TROUPEMQ_BENCH_BROKER") {
             Some(path) => path.into(),
             None => BUILT_PROGRAM.into(),
@@ -38,7 +38,7 @@ impl Program {
     }
 
     /// Fails if the file does not exist.
-    pub fn at(name: &'static str, path: PathBuf) -> Result<Self, Failure> {
+    pub(crate) fn at(name: &'static str, path: PathBuf) -> Result<Self, Failure> {
         if !path.is_file() {
             return Err(format!(
                 "{} not found; build it first: cargo build --release",
@@ -52,11 +52,11 @@ impl Program {
 
 /// The scenes that are to run.
 #[derive(Debug, Clone)]
-pub struct Scenes(Option<Vec<String>>);
+pub(crate) struct Scenes(Option<Vec<String>>);
 
 impl Scenes {
     /// Fails if a selected scene is not among the `known`.
-    pub fn read(known: impl Iterator<Item = &'static str>) -> Result<Self, Failure> {
+    pub(crate) fn read(known: impl Iterator<Item = &'static str>) -> Result<Self, Failure> {
         let allowed: Vec<&str> = std::iter::once("all").chain(known).collect();
         let names = text("TROUPEMQ_BENCH_SCENES").map(|names| {
             names
@@ -80,14 +80,14 @@ impl Scenes {
         Ok(scenes)
     }
 
-    pub fn wants(&self, scene: &str, is_optional: bool) -> bool {
+    pub(crate) fn wants(&self, scene: &str, is_optional: bool) -> bool {
         self.0.as_ref().map_or(!is_optional, |names| {
             names.iter().any(|name| name == "all" || name == scene)
         })
     }
 }
 
-pub fn cluster_sizes() -> Result<Vec<usize>, Failure> {
+pub(crate) fn cluster_sizes() -> Result<Vec<usize>, Failure> {
     let list = text("TROUPEMQ_BENCH_NODES").unwrap_or_else(|| "1,3".to_owned());
     positive_numbers(&list).ok_or_else(|| {
         format!("TROUPEMQ_BENCH_NODES is {list:?}; give positive numbers, such as 1,3").into()
@@ -95,7 +95,7 @@ pub fn cluster_sizes() -> Result<Vec<usize>, Failure> {
 }
 
 /// Parses a list with commas.
-pub fn positive_numbers(list: &str) -> Option<Vec<usize>> {
+pub(crate) fn positive_numbers(list: &str) -> Option<Vec<usize>> {
     list.split(',')
         .map(|number| {
             number
@@ -107,24 +107,24 @@ pub fn positive_numbers(list: &str) -> Option<Vec<usize>> {
         .collect()
 }
 
-pub fn is_quick() -> bool {
+pub(crate) fn is_quick() -> bool {
     env::args().any(|argument| argument == "--quick") || is_set("TROUPEMQ_BENCH_QUICK")
 }
 
 /// The value for a full run or for a quick one.
-pub fn pick<T>(full: T, quick: T) -> T {
+pub(crate) fn pick<T>(full: T, quick: T) -> T {
     if is_quick() { quick } else { full }
 }
 
 /// `SEED`, or else a random number that stays the same during a run.
-pub fn seed() -> Result<u64, Failure> {
+pub(crate) fn seed() -> Result<u64, Failure> {
     static RANDOM: LazyLock<u32> = LazyLock::new(rand::random);
     number("SEED", u64::from(*RANDOM))
 }
 
 /// Shell assignments for the common variables and those in `others`, if set. Program paths are
 /// omitted.
-pub fn variables(others: &[&str]) -> Vec<String> {
+pub(crate) fn variables(others: &[&str]) -> Vec<String> {
     let mut variables: Vec<String> = env::vars()
         .filter(|(name, _)| name.starts_with("TROUPEMQ_BENCH_") || others.contains(&name.as_str()))
         .filter(|(name, _)| {
@@ -139,7 +139,7 @@ pub fn variables(others: &[&str]) -> Vec<String> {
 }
 
 /// The directory that the nodes' data go to: `target/bench`, on the same disk as the build.
-pub fn bench_directory() -> Result<PathBuf, Failure> {
+pub(crate) fn bench_directory() -> Result<PathBuf, Failure> {
     let target = Path::new(BUILT_PROGRAM)
         .ancestors()
         .nth(2)
@@ -150,7 +150,7 @@ pub fn bench_directory() -> Result<PathBuf, Failure> {
 }
 
 /// Whether the nodes' directories are kept after the run.
-pub fn keeps_directories() -> bool {
+pub(crate) fn keeps_directories() -> bool {
     is_set("TROUPEMQ_BENCH_KEEP")
 }
 
@@ -158,11 +158,11 @@ fn is_set(name: &str) -> bool {
     text(name).is_some_and(|value| value == "1")
 }
 
-pub fn text(name: &str) -> Option<String> {
+pub(crate) fn text(name: &str) -> Option<String> {
     env::var(name).ok().filter(|value| !value.is_empty())
 }
 
-pub fn number<T: FromStr>(name: &str, default: T) -> Result<T, Failure> {
+pub(crate) fn number<T: FromStr>(name: &str, default: T) -> Result<T, Failure> {
     match text(name) {
         None => Ok(default),
         Some(value) => value.parse().map_err(|_| {

@@ -16,11 +16,11 @@ const CONNECTED_WITHIN: Duration = Duration::from_secs(120);
 const POLL: Duration = Duration::from_millis(500);
 
 /// Its clients stay connected until it is dropped.
-pub struct Fleet(Vec<Process>);
+pub(crate) struct Fleet(Vec<Process>);
 
 impl Fleet {
     /// Returns once the nodes count all `clients`. `handshakes` of them connect at a time.
-    pub fn connect(
+    pub(crate) fn connect(
         program: &Program,
         trio: &Trio,
         clients: usize,

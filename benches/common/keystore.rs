@@ -8,7 +8,7 @@ use rcgen::{CertificateParams, KeyPair, PKCS_RSA_SHA256};
 use super::Failure;
 
 /// The key is ECDSA P-256.
-pub fn ecdsa(directory: &Path) -> Result<PathBuf, Failure> {
+pub(crate) fn ecdsa(directory: &Path) -> Result<PathBuf, Failure> {
     write(
         directory.join("ecdsa.pem"),
         &KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?,
@@ -16,7 +16,7 @@ pub fn ecdsa(directory: &Path) -> Result<PathBuf, Failure> {
 }
 
 /// The key has 2,048 bits.
-pub fn rsa(directory: &Path) -> Result<PathBuf, Failure> {
+pub(crate) fn rsa(directory: &Path) -> Result<PathBuf, Failure> {
     let key = KeyPair::generate_for(&PKCS_RSA_SHA256)?;
     write(directory.join("rsa.pem"), &key)
 }

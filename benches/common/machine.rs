@@ -10,7 +10,7 @@ const OBSERVED: Duration = Duration::from_secs(2);
 const BUSY_MAX: f64 = 0.1;
 
 /// One line: processor, cores, kernel, load.
-pub struct Machine {
+pub(crate) struct Machine {
     pub processor: String,
     pub cores: usize,
     pub kernel: String,
@@ -21,7 +21,7 @@ pub struct Machine {
 }
 
 impl Machine {
-    pub fn read() -> Self {
+    pub(crate) fn read() -> Self {
         let first_word = |text: String| {
             text.split_whitespace()
                 .next()

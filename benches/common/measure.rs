@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use crate::common::nodes::{Node, Trio};
 use crate::common::{Failure, proc};
 
-pub const MIB: u64 = 1024 * 1024;
+pub(crate) const MIB: u64 = 1024 * 1024;
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(5);
 const WAIT_MAX: Duration = Duration::from_secs(180);
 
@@ -18,12 +18,12 @@ fn largest(trio: &Trio, read: impl Fn(&Node) -> Option<u64>) -> u64 {
 }
 
 /// Anonymous resident memory, which is what a memory limit cannot reclaim.
-pub fn memory(trio: &Trio) -> u64 {
+pub(crate) fn memory(trio: &Trio) -> u64 {
     largest(trio, |node| proc::user_bytes(node.pid()?).ok())
 }
 
 /// Runs `work`, and returns its result and the peak memory meanwhile.
-pub fn peak<T: Send>(
+pub(crate) fn peak<T: Send>(
     trio: &Trio,
     work: impl FnOnce() -> Result<T, Failure> + Send,
 ) -> Result<(T, u64), Failure> {
@@ -42,7 +42,7 @@ pub fn peak<T: Send>(
 }
 
 /// The allocated size of a data directory.
-pub fn disk(trio: &Trio) -> u64 {
+pub(crate) fn disk(trio: &Trio) -> u64 {
     fn size(path: &Path) -> u64 {
         let inside = fs::read_dir(path)
             .into_iter()
@@ -55,12 +55,12 @@ pub fn disk(trio: &Trio) -> u64 {
 }
 
 /// Bytes written to storage since the process started.
-pub fn written(trio: &Trio) -> u64 {
+pub(crate) fn written(trio: &Trio) -> u64 {
     largest(trio, |node| proc::written_bytes(node.pid()?).ok())
 }
 
 /// Waits until the nodes have written less than 1 MiB in two seconds.
-pub fn settle(trio: &Trio) {
+pub(crate) fn settle(trio: &Trio) {
     let mut before = written(trio);
     loop {
         thread::sleep(Duration::from_secs(2));
@@ -71,11 +71,11 @@ pub fn settle(trio: &Trio) {
     }
 }
 
-pub fn until(what: &str, is_true: impl FnMut() -> bool) -> Result<(), Failure> {
+pub(crate) fn until(what: &str, is_true: impl FnMut() -> bool) -> Result<(), Failure> {
     poll(what, WAIT_MAX, Duration::from_millis(200), is_true)
 }
 
-pub fn poll(
+pub(crate) fn poll(
     what: &str,
     within: Duration,
     interval: Duration,
@@ -92,7 +92,7 @@ pub fn poll(
 }
 
 /// Whether every node is still running and ready.
-pub fn all_serve(trio: &Trio) -> bool {
+pub(crate) fn all_serve(trio: &Trio) -> bool {
     trio.nodes
         .iter()
         .all(|node| node.samples().get("troupemq_ready") == Some(&1.0))

@@ -1,23 +1,23 @@
 //! What the suites share: scene selection, settings, processes, clients, readings and the report.
 
-pub mod blocking_client;
-pub mod client;
-pub mod delayed_links;
-pub mod environment;
-pub mod fleet;
-pub mod keystore;
-pub mod machine;
-pub mod measure;
-pub mod nats;
-pub mod nodes;
-pub mod proc;
-pub mod process;
-pub mod report;
-pub mod rounds;
-pub mod sessions;
-pub mod sinks;
-pub mod slow_flush;
-pub mod suite;
+pub(crate) mod blocking_client;
+pub(crate) mod client;
+pub(crate) mod delayed_links;
+pub(crate) mod environment;
+pub(crate) mod fleet;
+pub(crate) mod keystore;
+pub(crate) mod machine;
+pub(crate) mod measure;
+pub(crate) mod nats;
+pub(crate) mod nodes;
+pub(crate) mod proc;
+pub(crate) mod process;
+pub(crate) mod report;
+pub(crate) mod rounds;
+pub(crate) mod sessions;
+pub(crate) mod sinks;
+pub(crate) mod slow_flush;
+pub(crate) mod suite;
 
 use std::error::Error;
 use std::io;
@@ -25,9 +25,9 @@ use std::io;
 use tokio::runtime::{Builder, Runtime};
 
 /// An error message for the user.
-pub type Failure = Box<dyn Error + Send + Sync>;
+pub(crate) type Failure = Box<dyn Error + Send + Sync>;
 
 /// A runtime on the current thread.
-pub fn new_runtime() -> io::Result<Runtime> {
+pub(crate) fn new_runtime() -> io::Result<Runtime> {
     Builder::new_current_thread().enable_all().build()
 }

@@ -4,7 +4,12 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 /// `routes` has the cluster address of every server, including this one at `index`.
-pub fn config(index: usize, client: SocketAddr, routes: &[SocketAddr], data: &Path) -> String {
+pub(crate) fn config(
+    index: usize,
+    client: SocketAddr,
+    routes: &[SocketAddr],
+    data: &Path,
+) -> String {
     let mut config =
         format!("server_name: n{index}\nlisten: {client}\njetstream {{ store_dir: {data:?} }}\n");
     if routes.len() > 1 {

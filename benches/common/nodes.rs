@@ -25,10 +25,10 @@ const HTTP_TIMEOUT: Duration = Duration::from_secs(3);
 const POLL: Duration = Duration::from_millis(20);
 
 /// The grace period that we ship.
-pub const GRACE_PERIOD_S: u32 = 300;
+pub(crate) const GRACE_PERIOD_S: u32 = 300;
 
 /// Three nodes, or one if the `Shape` says so.
-pub struct Trio {
+pub(crate) struct Trio {
     pub nodes: Vec<Node>,
     /// The number of shards, as the first node reports it.
     pub shards: u16,
@@ -39,7 +39,7 @@ pub struct Trio {
 
 /// The settings that vary between benchmarks.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Shape<'a> {
+pub(crate) struct Shape<'a> {
     /// 1 means a single node without a cluster.
     pub nodes: usize,
     /// The queue size of a session.
@@ -66,7 +66,7 @@ pub struct Shape<'a> {
 const UNPROTECTED: &str =
     "<connect-overload-protection><enabled>false</enabled></connect-overload-protection>";
 
-pub struct Node {
+pub(crate) struct Node {
     pub mqtt: SocketAddr,
     /// The port on which it accepts the other nodes.
     pub peer_port: u16,
@@ -82,7 +82,7 @@ pub struct Node {
 
 impl Trio {
     /// Starts three nodes with the given queue size, and waits until all serve.
-    pub fn start(program: &Program, queue_max: usize) -> Result<Self, Failure> {
+    pub(crate) fn start(program: &Program, queue_max: usize) -> Result<Self, Failure> {
         Self::start_as(
             program,
             &Shape {
@@ -95,7 +95,7 @@ impl Trio {
     }
 
     /// Starts the nodes and waits until all serve.
-    pub fn start_as(program: &Program, shape: &Shape<'_>) -> Result<Self, Failure> {
+    pub(crate) fn start_as(program: &Program, shape: &Shape<'_>) -> Result<Self, Failure> {
         let directory = tempfile::Builder::new()
             .prefix("nodes-")
             .disable_cleanup(keeps_directories())
@@ -144,12 +144,12 @@ impl Trio {
         Ok(trio)
     }
 
-    pub fn start_all(&mut self) -> Result<(), Failure> {
+    pub(crate) fn start_all(&mut self) -> Result<(), Failure> {
         self.nodes.iter_mut().try_for_each(Node::launch)
     }
 
     /// Waits until all nodes are ready and see all alive.
-    pub fn wait_ready(&self) -> Result<(), Failure> {
+    pub(crate) fn wait_ready(&self) -> Result<(), Failure> {
         let began = Instant::now();
         for node in &self.nodes {
             loop {
@@ -176,7 +176,7 @@ impl Trio {
 
     /// Gives each group the leader that the balancer would choose about ten seconds after the
     /// start. If a transfer fails, this waits for the balancer.
-    pub fn spread_now(&self) -> Result<(), Failure> {
+    pub(crate) fn spread_now(&self) -> Result<(), Failure> {
         let mut nodes: Vec<&Node> = self.nodes.iter().collect();
         nodes.sort_by_key(|node| node_id(&node.name));
         for (group, node) in self.groups().zip(nodes.iter().cycle()) {
@@ -186,7 +186,7 @@ impl Trio {
     }
 
     /// Makes one node lead all groups. The balancer leaves them there for ten minutes.
-    pub fn move_leaders_to(&self, node: &Node) -> Result<(), Failure> {
+    pub(crate) fn move_leaders_to(&self, node: &Node) -> Result<(), Failure> {
         for group in self.groups() {
             node.request_leadership(&group)?;
         }
@@ -195,7 +195,7 @@ impl Trio {
         })
     }
 
-    pub fn leads_all(&self, node: &Node) -> bool {
+    pub(crate) fn leads_all(&self, node: &Node) -> bool {
         self.groups_led_by(node) == self.groups().count()
     }
 
@@ -206,7 +206,7 @@ impl Trio {
     }
 
     /// Waits until leadership is balanced, which takes some time after a start.
-    pub fn wait_spread(&self) -> Result<(), Failure> {
+    pub(crate) fn wait_spread(&self) -> Result<(), Failure> {
         if self.nodes.len() != 3 {
             return Ok(());
         }
@@ -237,12 +237,12 @@ impl Trio {
             .count()
     }
 
-    pub fn mqtt(&self) -> Vec<SocketAddr> {
+    pub(crate) fn mqtt(&self) -> Vec<SocketAddr> {
         self.nodes.iter().map(|node| node.mqtt).collect()
     }
 
     /// Waits until every shard has a leader, and returns them.
-    pub fn wait_leaders(&self) -> Result<HashMap<u16, usize>, Failure> {
+    pub(crate) fn wait_leaders(&self) -> Result<HashMap<u16, usize>, Failure> {
         let began = Instant::now();
         loop {
             let leaders = self.leaders();
@@ -257,7 +257,7 @@ impl Trio {
     }
 
     /// The node that leads each shard, as the leaders themselves say.
-    pub fn leaders(&self) -> HashMap<u16, usize> {
+    pub(crate) fn leaders(&self) -> HashMap<u16, usize> {
         let mut leaders = HashMap::new();
         for (index, node) in self.nodes.iter().enumerate() {
             let samples = node.samples();
@@ -271,7 +271,7 @@ impl Trio {
     }
 
     /// The terms of all groups added up: grows with each election.
-    pub fn terms(&self) -> f64 {
+    pub(crate) fn terms(&self) -> f64 {
         let groups = |node: &Node| {
             let samples = node.samples().into_iter();
             samples
@@ -283,7 +283,7 @@ impl Trio {
     }
 
     /// The sum of a metric over all nodes and labels.
-    pub fn sum(&self, name: &str) -> f64 {
+    pub(crate) fn sum(&self, name: &str) -> f64 {
         let of = |node: &Node| {
             let samples = node.samples().into_iter();
             samples
@@ -294,12 +294,12 @@ impl Trio {
         self.nodes.iter().map(of).sum()
     }
 
-    pub fn cpu_time(&self) -> Duration {
+    pub(crate) fn cpu_time(&self) -> Duration {
         let pids = self.nodes.iter().filter_map(Node::pid);
         pids.filter_map(|pid| proc::cpu_time(pid).ok()).sum()
     }
 
-    pub fn resident_bytes(&self) -> Vec<u64> {
+    pub(crate) fn resident_bytes(&self) -> Vec<u64> {
         self.nodes
             .iter()
             .filter_map(Node::pid)
@@ -309,7 +309,7 @@ impl Trio {
 }
 
 impl Node {
-    pub fn launch(&mut self) -> Result<(), Failure> {
+    pub(crate) fn launch(&mut self) -> Result<(), Failure> {
         let log = File::options()
             .create(true)
             .append(true)
@@ -335,7 +335,7 @@ impl Node {
     }
 
     /// Sends SIGKILL and returns the time of sending. The process is reaped later.
-    pub fn kill(&mut self) -> Instant {
+    pub(crate) fn kill(&mut self) -> Instant {
         if let Some(process) = &self.process {
             let _ = process.child().kill();
         }
@@ -343,12 +343,12 @@ impl Node {
     }
 
     /// Kills the process, and waits until it is gone.
-    pub fn reap(&mut self) {
+    pub(crate) fn reap(&mut self) {
         self.process = None;
     }
 
     /// SIGSTOP or SIGCONT.
-    pub fn signal(&self, name: &str) -> Result<Instant, Failure> {
+    pub(crate) fn signal(&self, name: &str) -> Result<Instant, Failure> {
         self.process
             .as_ref()
             .ok_or("the node is not running")?
@@ -367,16 +367,16 @@ impl Node {
         Ok(())
     }
 
-    pub fn data(&self) -> PathBuf {
+    pub(crate) fn data(&self) -> PathBuf {
         self.home.join("data")
     }
 
-    pub fn pid(&self) -> Option<u32> {
+    pub(crate) fn pid(&self) -> Option<u32> {
         self.process.as_ref().map(Process::pid)
     }
 
     /// The metric samples by name with labels. Empty if the node does not respond.
-    pub fn samples(&self) -> HashMap<String, f64> {
+    pub(crate) fn samples(&self) -> HashMap<String, f64> {
         let page = get(self.http, "/metrics").unwrap_or_default();
         let lines = page.lines().filter(|line| !line.starts_with('#'));
         lines
@@ -388,7 +388,7 @@ impl Node {
     }
 
     /// The last lines of its log.
-    pub fn log_tail(&self) -> String {
+    pub(crate) fn log_tail(&self) -> String {
         let log = fs::read_to_string(self.home.join("log")).unwrap_or_default();
         let lines: Vec<&str> = log.lines().collect();
         lines[lines.len().saturating_sub(10)..].join("\n")
@@ -400,7 +400,7 @@ fn leader_metric(group: &str) -> String {
 }
 
 /// Distinct loopback addresses that were free a moment ago.
-pub fn free_addresses(count: usize) -> Result<Vec<SocketAddr>, Failure> {
+pub(crate) fn free_addresses(count: usize) -> Result<Vec<SocketAddr>, Failure> {
     let listeners = (0..count)
         .map(|_| TcpListener::bind((Ipv4Addr::LOCALHOST, 0)))
         .collect::<Result<Vec<_>, _>>()?;
@@ -410,7 +410,7 @@ pub fn free_addresses(count: usize) -> Result<Vec<SocketAddr>, Failure> {
         .collect::<Result<_, _>>()?)
 }
 
-pub fn free_address() -> Result<SocketAddr, Failure> {
+pub(crate) fn free_address() -> Result<SocketAddr, Failure> {
     Ok(free_addresses(1)?[0])
 }
 

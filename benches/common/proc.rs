@@ -11,7 +11,7 @@ use crate::Failure;
 const TICK_MS: u64 = 10;
 
 /// User and system CPU time of all threads a process has and had, in steps of 10 ms.
-pub fn cpu_time(pid: u32) -> Result<Duration, Failure> {
+pub(crate) fn cpu_time(pid: u32) -> Result<Duration, Failure> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat"))?;
     // The process name may contain anything, so count fields after it: state is the 1st, utime the
     // 12th and stime the 13th.
@@ -29,7 +29,7 @@ pub fn cpu_time(pid: u32) -> Result<Duration, Failure> {
 
 /// Like [`cpu_time`], but precise enough for a scene that takes a tenth of a second. The scheduler
 /// counts nanoseconds, but only for threads that still exist, so the larger of the two is closer.
-pub fn precise_cpu_time(pid: u32) -> Result<Duration, Failure> {
+pub(crate) fn precise_cpu_time(pid: u32) -> Result<Duration, Failure> {
     let of_thread = |thread: fs::DirEntry| {
         fs::read_to_string(thread.path().join("schedstat"))
             .ok()?
@@ -46,7 +46,7 @@ pub fn precise_cpu_time(pid: u32) -> Result<Duration, Failure> {
 }
 
 /// The id of each thread, and how often it has slept and was woken: its voluntary context switches.
-pub fn wake_ups(pid: u32) -> Result<Vec<(u32, u64)>, Failure> {
+pub(crate) fn wake_ups(pid: u32) -> Result<Vec<(u32, u64)>, Failure> {
     let of_thread = |thread: fs::DirEntry| {
         let status = fs::read_to_string(thread.path().join("status")).ok()?;
         let count = status
@@ -64,7 +64,7 @@ pub fn wake_ups(pid: u32) -> Result<Vec<(u32, u64)>, Failure> {
 }
 
 /// The bytes that a process has written to storage since its start.
-pub fn written_bytes(pid: u32) -> Result<u64, Failure> {
+pub(crate) fn written_bytes(pid: u32) -> Result<u64, Failure> {
     let io = fs::read_to_string(format!("/proc/{pid}/io"))?;
     let bytes = io
         .lines()
@@ -74,7 +74,7 @@ pub fn written_bytes(pid: u32) -> Result<u64, Failure> {
 
 /// The writes that the block device of `path` has completed for all programs. `None` if the file
 /// system has no such device, as with overlayfs.
-pub fn device_writes(path: &Path) -> Option<f64> {
+pub(crate) fn device_writes(path: &Path) -> Option<f64> {
     let device = fs::metadata(path).ok()?.dev();
     let (major, minor) = (rustix::fs::major(device), rustix::fs::minor(device));
     let stat = fs::read_to_string(format!("/sys/dev/block/{major}:{minor}/stat")).ok()?;
@@ -82,26 +82,26 @@ pub fn device_writes(path: &Path) -> Option<f64> {
 }
 
 /// Resident memory in bytes. The kernel's own memory for sockets is not in it.
-pub fn resident_bytes(pid: u32) -> Result<u64, Failure> {
+pub(crate) fn resident_bytes(pid: u32) -> Result<u64, Failure> {
     bytes_in(&format!("/proc/{pid}/smaps_rollup"), "Rss:").or_else(|_| status_bytes(pid, "VmRSS:"))
 }
 
 /// Anonymous resident memory in bytes, which excludes mapped files.
-pub fn user_bytes(pid: u32) -> Result<u64, Failure> {
+pub(crate) fn user_bytes(pid: u32) -> Result<u64, Failure> {
     status_bytes(pid, "RssAnon:")
 }
 
 /// The peak resident memory in bytes since the start. Fails once the process has ended.
-pub fn peak_bytes(pid: u32) -> Result<u64, Failure> {
+pub(crate) fn peak_bytes(pid: u32) -> Result<u64, Failure> {
     status_bytes(pid, "VmHWM:")
 }
 
-pub fn status_bytes(pid: u32, name: &str) -> Result<u64, Failure> {
+pub(crate) fn status_bytes(pid: u32, name: &str) -> Result<u64, Failure> {
     bytes_in(&format!("/proc/{pid}/status"), name)
 }
 
 /// A size in a file such as `/proc/meminfo`. `name` includes the colon.
-pub fn bytes_in(path: &str, name: &str) -> Result<u64, Failure> {
+pub(crate) fn bytes_in(path: &str, name: &str) -> Result<u64, Failure> {
     let text = fs::read_to_string(path)?;
     let kib = text.lines().find_map(|line| {
         line.strip_prefix(name)?
@@ -114,7 +114,7 @@ pub fn bytes_in(path: &str, name: &str) -> Result<u64, Failure> {
 }
 
 /// How many files this process, and so its children, may open.
-pub fn open_files_max() -> Result<usize, Failure> {
+pub(crate) fn open_files_max() -> Result<usize, Failure> {
     let limits = fs::read_to_string("/proc/self/limits")?;
     let line = limits
         .lines()

@@ -19,15 +19,18 @@ type Entry = (Arc<Mutex<Child>>, Option<PathBuf>);
 /// All running processes, for cleanup on a signal, when no destructor runs.
 static RUNNING: Mutex<Vec<Entry>> = Mutex::new(Vec::new());
 
-pub struct Process(Arc<Mutex<Child>>);
+pub(crate) struct Process(Arc<Mutex<Child>>);
 
 impl Process {
-    pub fn start(command: &mut Command) -> Result<Self, Failure> {
+    pub(crate) fn start(command: &mut Command) -> Result<Self, Failure> {
         Self::start_with(command, None)
     }
 
     /// [`kill_all`] also removes `directory`.
-    pub fn start_with(command: &mut Command, directory: Option<&Path>) -> Result<Self, Failure> {
+    pub(crate) fn start_with(
+        command: &mut Command,
+        directory: Option<&Path>,
+    ) -> Result<Self, Failure> {
         let child = command.spawn().map_err(|error| {
             format!(
                 "cannot run {}: {error}; install it",
@@ -42,21 +45,21 @@ impl Process {
     }
 
     /// Do not block while holding the guard, because [`kill_all`] needs it.
-    pub fn child(&self) -> MutexGuard<'_, Child> {
+    pub(crate) fn child(&self) -> MutexGuard<'_, Child> {
         self.0.lock()
     }
 
-    pub fn pid(&self) -> u32 {
+    pub(crate) fn pid(&self) -> u32 {
         self.child().id()
     }
 
     /// Sends a signal such as `STOP`.
-    pub fn signal(&self, name: &str) -> Result<(), Failure> {
+    pub(crate) fn signal(&self, name: &str) -> Result<(), Failure> {
         send_signal(self.pid(), name)
     }
 
     /// Kills the process, and waits until it is gone.
-    pub fn end(&self) {
+    pub(crate) fn end(&self) {
         end(&self.0);
         RUNNING
             .lock()
@@ -71,12 +74,12 @@ impl Drop for Process {
 }
 
 /// `pid` must be that of a [`Process`] that has not been ended.
-pub fn send_signal(pid: u32, name: &str) -> Result<(), Failure> {
+pub(crate) fn send_signal(pid: u32, name: &str) -> Result<(), Failure> {
     output(Command::new("kill").args([format!("-{name}"), pid.to_string()])).map(drop)
 }
 
 /// Raises the niceness of each thread of a [`Process`]. Its later threads inherit that.
-pub fn lower_priority(pid: u32, by: i32) -> Result<(), Failure> {
+pub(crate) fn lower_priority(pid: u32, by: i32) -> Result<(), Failure> {
     for entry in fs::read_dir(format!("/proc/{pid}/task"))? {
         let id = entry?.file_name().to_string_lossy().parse()?;
         let task = Some(Pid::from_raw(id).ok_or("a thread has the id 0")?);
@@ -89,7 +92,7 @@ pub fn lower_priority(pid: u32, by: i32) -> Result<(), Failure> {
 }
 
 /// Runs a short command, and returns its standard output.
-pub fn output(command: &mut Command) -> Result<String, Failure> {
+pub(crate) fn output(command: &mut Command) -> Result<String, Failure> {
     let name = command.get_program().display().to_string();
     let output = command
         .output()
@@ -102,7 +105,7 @@ pub fn output(command: &mut Command) -> Result<String, Failure> {
 }
 
 /// Ends the newest process first, because it may depend on an older one.
-pub fn kill_all() {
+pub(crate) fn kill_all() {
     for (child, directory) in RUNNING.lock().drain(..).rev() {
         end(&child);
         if let Some(directory) = directory.filter(|_| !keeps_directories()) {
@@ -112,7 +115,7 @@ pub fn kill_all() {
 }
 
 /// Makes SIGINT and SIGTERM end the child processes too.
-pub fn kill_all_on_signal() {
+pub(crate) fn kill_all_on_signal() {
     thread::spawn(|| {
         let runtime = new_runtime().unwrap();
         runtime.block_on(async {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::machine::Machine;
 
-pub struct Report {
+pub(crate) struct Report {
     head: String,
     rows: Vec<Row>,
     quick: bool,
@@ -21,23 +21,23 @@ struct Row {
 
 /// Times in ms, in any order.
 #[derive(Debug, Default, Clone)]
-pub struct Times(Vec<f64>);
+pub(crate) struct Times(Vec<f64>);
 
 impl Times {
-    pub fn push(&mut self, time: Duration) {
+    pub(crate) fn push(&mut self, time: Duration) {
         self.0.push(time.as_secs_f64() * 1000.0);
     }
 
-    pub fn extend(&mut self, others: Self) {
+    pub(crate) fn extend(&mut self, others: Self) {
         self.0.extend(others.0);
     }
 
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.0.len()
     }
 
     /// The quantile `part`, between 0 and 1.
-    pub fn at(&self, part: f64) -> f64 {
+    pub(crate) fn at(&self, part: f64) -> f64 {
         let mut sorted = self.0.clone();
         sorted.sort_by(f64::total_cmp);
         #[expect(
@@ -52,7 +52,7 @@ impl Times {
 
 impl Report {
     /// `command` repeats the run. A `quick` run is marked as such at the end of the report.
-    pub fn new(command: &str, quick: bool) -> Self {
+    pub(crate) fn new(command: &str, quick: bool) -> Self {
         let machine = Machine::read();
         let head = format!(
             "Nodes and load on one machine: {}, {} cores, Linux {}, load average {} at the start. `{command}`",
@@ -68,7 +68,7 @@ impl Report {
     }
 
     /// Times with their median, p99 and maximum; `goal_ms` is for the p99.
-    pub fn times(
+    pub(crate) fn times(
         &mut self,
         what: &str,
         program: &'static str,
@@ -79,7 +79,7 @@ impl Report {
     }
 
     /// Like [`Self::times`], with the highest of each figure among several series.
-    pub fn worst_times(
+    pub(crate) fn worst_times(
         &mut self,
         what: &str,
         program: &'static str,
@@ -102,7 +102,7 @@ impl Report {
         );
     }
 
-    pub fn add(
+    pub(crate) fn add(
         &mut self,
         what: &str,
         program: &'static str,
@@ -120,7 +120,7 @@ impl Report {
     }
 
     /// Returns false if a goal was missed.
-    pub fn finish(self, took: Duration) -> bool {
+    pub(crate) fn finish(self, took: Duration) -> bool {
         if !self.rows.is_empty() {
             println!("\n{}\n", self.head);
             println!("| Figure | Program | Measured | Goal | Reached |");

@@ -4,7 +4,7 @@ use super::Failure;
 
 /// Measures each variant once per round, in reverse order in every other round. Returns the
 /// readings of each.
-pub fn alternate<V: Copy, R, const N: usize>(
+pub(crate) fn alternate<V: Copy, R, const N: usize>(
     rounds: usize,
     variants: [V; N],
     mut measure: impl FnMut(V) -> Result<R, Failure>,
@@ -19,7 +19,7 @@ pub fn alternate<V: Copy, R, const N: usize>(
 }
 
 /// The one in the middle.
-pub fn median(values: &[f64]) -> f64 {
+pub(crate) fn median(values: &[f64]) -> f64 {
     let mut sorted = values.to_vec();
     sorted.sort_by(f64::total_cmp);
     sorted.get(sorted.len() / 2).copied().unwrap_or(f64::NAN)

@@ -11,13 +11,13 @@ use troupemq_mqtt::QoS;
 
 use super::Failure;
 
-pub const EXPIRY_S: u32 = 86_400;
+pub(crate) const EXPIRY_S: u32 = 86_400;
 /// Clients that are connected at a time. Many of them let the nodes batch their commands.
 const CONCURRENT: usize = 1_500;
 const TRIES: usize = 10;
-pub const RETRY: Duration = Duration::from_millis(200);
+pub(crate) const RETRY: Duration = Duration::from_millis(200);
 
-pub fn target(servers: &[SocketAddr]) -> Result<Target, Failure> {
+pub(crate) fn target(servers: &[SocketAddr]) -> Result<Target, Failure> {
     let servers = servers.iter().map(ToString::to_string).collect();
     Ok(Target::find(&TargetPlan {
         servers,
@@ -26,16 +26,16 @@ pub fn target(servers: &[SocketAddr]) -> Result<Target, Failure> {
     })?)
 }
 
-pub fn client_id(number: usize) -> String {
+pub(crate) fn client_id(number: usize) -> String {
     format!("device-{number:08}")
 }
 
-pub fn topic(number: usize) -> String {
+pub(crate) fn topic(number: usize) -> String {
     format!("devices/{number:08}/commands")
 }
 
 /// Creates an offline session with one subscription for each number.
-pub async fn store(servers: &[SocketAddr], numbers: Range<usize>) -> Result<(), Failure> {
+pub(crate) async fn store(servers: &[SocketAddr], numbers: Range<usize>) -> Result<(), Failure> {
     troupemq_load::raise_file_limit(CONCURRENT)?;
     let target = target(servers)?;
     stream::iter(numbers)

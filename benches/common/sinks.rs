@@ -9,13 +9,13 @@ use std::time::{Duration, Instant};
 use super::nodes::Trio;
 use super::{Failure, environment};
 
-pub const PAYLOAD: &[u8] = br#"{"sensor":"line-7/press-3","temperature":21.5,"pressure":1013.2,"unit":"hPa","status":"nominal"}"#;
+pub(crate) const PAYLOAD: &[u8] = br#"{"sensor":"line-7/press-3","temperature":21.5,"pressure":1013.2,"unit":"hPa","status":"nominal"}"#;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const WAIT_MAX: Duration = Duration::from_secs(600);
 
 /// The messages per second from the first one that the sink delivers until it has delivered
 /// `messages`.
-pub fn delivery_rate(trio: &Trio, messages: usize) -> Result<f64, Failure> {
+pub(crate) fn delivery_rate(trio: &Trio, messages: usize) -> Result<f64, Failure> {
     let began = Instant::now();
     let delivered_at_least = |count: f64| loop {
         let delivered = trio.sum("troupemq_connector_delivered_total");
@@ -36,7 +36,7 @@ pub fn delivery_rate(trio: &Trio, messages: usize) -> Result<f64, Failure> {
 }
 
 /// Runs a script below `benches` that uses `batches.py`, and returns the rate that it prints.
-pub fn subscriber_rate(script: &str, arguments: &[&str]) -> Result<f64, Failure> {
+pub(crate) fn subscriber_rate(script: &str, arguments: &[&str]) -> Result<f64, Failure> {
     let benches = repository().join("benches");
     let mut command = Command::new(tool("TROUPEMQ_PYTHON", ".venv/bin/python", "python3"));
     command
@@ -52,7 +52,7 @@ pub fn subscriber_rate(script: &str, arguments: &[&str]) -> Result<f64, Failure>
 }
 
 /// The program that a variable names, or the one in the repository, or else the one on the path.
-pub fn tool(variable: &str, in_repository: &str, on_path: &str) -> PathBuf {
+pub(crate) fn tool(variable: &str, in_repository: &str, on_path: &str) -> PathBuf {
     let installed = || Some(repository().join(in_repository)).filter(|path| path.exists());
     environment::text(variable)
         .map(PathBuf::from)

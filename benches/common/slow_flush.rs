@@ -16,20 +16,20 @@ const COUNTS: &str = "counts";
 
 /// The launcher and the counters that the nodes of one cluster share.
 #[derive(Debug, Clone)]
-pub struct SlowFlush {
+pub(crate) struct SlowFlush {
     delay_ms: usize,
     directory: Arc<TempDir>,
 }
 
 /// The totals since the nodes started.
 #[derive(Clone, Copy)]
-pub struct Delays {
+pub(crate) struct Delays {
     pub flushes: u64,
     pub total_ns: u64,
 }
 
 impl SlowFlush {
-    pub fn build(delay_ms: usize) -> Result<Self, Failure> {
+    pub(crate) fn build(delay_ms: usize) -> Result<Self, Failure> {
         let directory = TempDir::with_prefix_in("slow-flush-", bench_directory()?)?;
         let source = directory.path().join("slow_flush.c");
         fs::write(&source, include_str!("slow_flush.c"))?;
@@ -41,7 +41,7 @@ impl SlowFlush {
         })
     }
 
-    pub fn delays(&self) -> Result<Delays, Failure> {
+    pub(crate) fn delays(&self) -> Result<Delays, Failure> {
         let bytes = fs::read(self.directory.path().join(COUNTS))?;
         let (&[flushes, total_ns], _) = bytes.as_chunks() else {
             return Err("the file of delayed flushes does not hold two counts".into());
@@ -54,7 +54,7 @@ impl SlowFlush {
 }
 
 /// The command that runs `program`, with delayed flushes if `slow_flush` is given.
-pub fn command(program: &Path, slow_flush: Option<&SlowFlush>) -> Command {
+pub(crate) fn command(program: &Path, slow_flush: Option<&SlowFlush>) -> Command {
     let Some(SlowFlush {
         delay_ms,
         directory,

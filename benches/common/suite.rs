@@ -16,7 +16,7 @@ const FEATURES: [(&str, bool); 4] = [
     ("postgresql", cfg!(feature = "postgresql")),
 ];
 
-pub struct Suite {
+pub(crate) struct Suite {
     pub name: &'static str,
     pub about: &'static str,
     pub scenes: &'static [Scene],
@@ -39,7 +39,7 @@ pub struct Suite {
 
 /// How scenes are combined with the cluster sizes of `TROUPEMQ_BENCH_NODES`.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Order {
+pub(crate) enum Order {
     /// Each scene runs once, and chooses its own nodes.
     Once,
     /// A scene runs on all sizes before the next scene.
@@ -50,7 +50,7 @@ pub enum Order {
 
 type Play = fn(&mut Run<'_>) -> Result<(), Failure>;
 
-pub struct Scene {
+pub(crate) struct Scene {
     name: &'static str,
     about: &'static str,
     is_optional: bool,
@@ -58,14 +58,14 @@ pub struct Scene {
 }
 
 /// One scene on one cluster size.
-pub struct Run<'a> {
+pub(crate) struct Run<'a> {
     pub program: &'a Program,
     pub nodes: usize,
     pub report: &'a mut Report,
 }
 
 impl Suite {
-    pub const fn new(name: &'static str, about: &'static str) -> Self {
+    pub(crate) const fn new(name: &'static str, about: &'static str) -> Self {
         Self {
             name,
             about,
@@ -81,7 +81,7 @@ impl Suite {
         }
     }
 
-    pub fn describe(&self) {
+    pub(crate) fn describe(&self) {
         println!("{}: {}", self.name, self.about);
         self.scenes
             .iter()
@@ -177,7 +177,7 @@ impl Suite {
 }
 
 impl Scene {
-    pub const fn new(name: &'static str, about: &'static str, play: Play) -> Self {
+    pub(crate) const fn new(name: &'static str, about: &'static str, play: Play) -> Self {
         Self {
             name,
             about,
@@ -187,7 +187,7 @@ impl Scene {
     }
 
     /// Makes it run only if it is selected.
-    pub const fn optional(self) -> Self {
+    pub(crate) const fn optional(self) -> Self {
         Self {
             is_optional: true,
             ..self
@@ -198,7 +198,7 @@ impl Scene {
 impl Run<'_> {
     /// Starts the nodes with more sections of configuration, and waits until leadership is
     /// balanced.
-    pub fn start(&self, queue_max: usize, more: &str) -> Result<Trio, Failure> {
+    pub(crate) fn start(&self, queue_max: usize, more: &str) -> Result<Trio, Failure> {
         let trio = Trio::start_as(
             self.program,
             &Shape {
@@ -214,7 +214,7 @@ impl Run<'_> {
     }
 
     /// Reports a figure, labelled with the cluster size.
-    pub fn add_for(
+    pub(crate) fn add_for(
         &mut self,
         program: &'static str,
         what: &str,
@@ -230,11 +230,11 @@ impl Run<'_> {
         );
     }
 
-    pub fn add(&mut self, what: &str, value: String, goal: Option<(&str, bool)>) {
+    pub(crate) fn add(&mut self, what: &str, value: String, goal: Option<(&str, bool)>) {
         self.add_for(self.program.name, what, value, goal);
     }
 
-    pub fn add_goal(&mut self, what: &str, value: String, goal: &str, is_met: bool) {
+    pub(crate) fn add_goal(&mut self, what: &str, value: String, goal: &str, is_met: bool) {
         self.add(what, value, Some((goal, is_met)));
     }
 }

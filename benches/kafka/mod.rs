@@ -25,7 +25,7 @@ const TOPICS: usize = 1_000;
 const GOAL: f64 = 2.0;
 const PATIENCE: Duration = Duration::from_secs(600);
 
-pub const SUITE: Suite = Suite {
+pub(crate) const SUITE: Suite = Suite {
     scenes: &[Scene::new(
         "bridge",
         "its rate against paho with confluent-kafka",

@@ -15,7 +15,7 @@ use crate::common::environment::pick;
 use crate::common::nodes::{Shape, Trio, free_addresses};
 use crate::common::suite::{Order, Run, Scene, Suite};
 
-pub const SUITE: Suite = Suite {
+pub(crate) const SUITE: Suite = Suite {
     scenes: &[
         Scene::new(
             "queue",
@@ -59,7 +59,7 @@ const PAIR_IN_FLIGHT: u16 = 64;
 const PAYLOAD_BYTES: usize = 64;
 
 /// Nodes with a second listener that has KubeMQ's grammar, and a gRPC port.
-pub struct Servers {
+pub(crate) struct Servers {
     trio: Trio,
     kubemq: Vec<SocketAddr>,
     grpc: Vec<SocketAddr>,

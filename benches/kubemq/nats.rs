@@ -221,7 +221,7 @@ async fn measure(
     Ok(rate)
 }
 
-pub fn run(run: &mut Run<'_>) -> Result<(), Failure> {
+pub(crate) fn run(run: &mut Run<'_>) -> Result<(), Failure> {
     let scenes = [
         Scene {
             name: "queue",

@@ -147,7 +147,7 @@ fn compare(
     Ok(())
 }
 
-pub fn queue(run: &mut Run<'_>) -> Result<(), Failure> {
+pub(crate) fn queue(run: &mut Run<'_>) -> Result<(), Failure> {
     let servers = start(run)?;
     let flow = flow(
         Shape::Shared {
@@ -173,7 +173,7 @@ pub fn queue(run: &mut Run<'_>) -> Result<(), Failure> {
     )
 }
 
-pub fn events(run: &mut Run<'_>) -> Result<(), Failure> {
+pub(crate) fn events(run: &mut Run<'_>) -> Result<(), Failure> {
     let servers = start(run)?;
     let flow = flow(Shape::Pairs { pairs: PAIRS }, PAIR_IN_FLIGHT);
     let events = || plain(&servers.kubemq, Some("events/bench"), &flow);
@@ -186,7 +186,7 @@ pub fn events(run: &mut Run<'_>) -> Result<(), Failure> {
     )
 }
 
-pub fn store(run: &mut Run<'_>) -> Result<(), Failure> {
+pub(crate) fn store(run: &mut Run<'_>) -> Result<(), Failure> {
     let servers = start(run)?;
     let flow = flow(Shape::Pairs { pairs: PAIRS }, PAIR_IN_FLIGHT);
     run.add(
@@ -201,7 +201,7 @@ pub fn store(run: &mut Run<'_>) -> Result<(), Failure> {
     Ok(())
 }
 
-pub fn rpc(run: &mut Run<'_>) -> Result<(), Failure> {
+pub(crate) fn rpc(run: &mut Run<'_>) -> Result<(), Failure> {
     let servers = start(run)?;
     for (what, pairs, in_flight) in [
         ("queries, one at a time", 1, 1),
@@ -234,7 +234,7 @@ impl Observer for Filled<'_> {
     }
 }
 
-pub fn replay(run: &mut Run<'_>) -> Result<(), Failure> {
+pub(crate) fn replay(run: &mut Run<'_>) -> Result<(), Failure> {
     let servers = start(run)?;
     let events = pick(1_000_000, 20_000);
     let grpc = servers.grpc[run.nodes - 1].to_string();
@@ -317,7 +317,7 @@ fn channel_costs(run: &Run<'_>, channels: usize) -> Result<(f64, f64), Failure> 
     ))
 }
 
-pub fn channels(run: &mut Run<'_>) -> Result<(), Failure> {
+pub(crate) fn channels(run: &mut Run<'_>) -> Result<(), Failure> {
     let few = channel_costs(run, 1_000)?;
     let many = channel_costs(run, 10_000)?;
     for (what, unit, few, many) in [

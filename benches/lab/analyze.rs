@@ -23,7 +23,7 @@ struct Cost {
     megabytes: f64,
 }
 
-pub fn run(program: &Program, megabytes: u64, report: &mut Report) -> Result<(), Failure> {
+pub(crate) fn run(program: &Program, megabytes: u64, report: &mut Report) -> Result<(), Failure> {
     let folder = tempfile::tempdir_in(bench_directory()?)?;
     let file = folder.path().join("capture.pcap");
     let output = folder.path().join("output");

@@ -7,8 +7,8 @@ use std::fs::File;
 use std::io::{self, BufWriter, Write};
 use std::path::Path;
 
-pub const OPEN_CONNECTIONS: u32 = 1000;
-pub const PAYLOAD_BYTES: usize = 256;
+pub(crate) const OPEN_CONNECTIONS: u32 = 1000;
+pub(crate) const PAYLOAD_BYTES: usize = 256;
 /// The publishes of a connection. The first connections have fewer, so that they do not all end
 /// together.
 const PUBLISHES: u32 = 250;
@@ -22,7 +22,7 @@ const UP: usize = 0;
 const DOWN: usize = 1;
 
 #[derive(Debug, Default, Clone, Copy)]
-pub struct Totals {
+pub(crate) struct Totals {
     pub bytes: u64,
     pub frames: u32,
     pub packets: u64,
@@ -41,7 +41,7 @@ struct Writer {
     totals: Totals,
 }
 
-pub fn write(path: &Path, bytes_min: u64) -> io::Result<Totals> {
+pub(crate) fn write(path: &Path, bytes_min: u64) -> io::Result<Totals> {
     let mut writer = Writer {
         file: BufWriter::with_capacity(1 << 20, File::create(path)?),
         totals: Totals::default(),

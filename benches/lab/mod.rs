@@ -12,7 +12,7 @@ mod proxy;
 use crate::common::environment::{number, pick};
 use crate::common::suite::{Scene, Suite};
 
-pub const SUITE: Suite = Suite {
+pub(crate) const SUITE: Suite = Suite {
     scenes: &[
         Scene::new("analyze", "`lab analyze` against tshark", |run| {
             analyze::run(

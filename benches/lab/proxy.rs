@@ -21,7 +21,7 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 /// The client's socket and the broker's socket.
 type Pair = [TcpStream; 2];
 
-pub fn run(program: &Program, connections: u32, report: &mut Report) -> Result<(), Failure> {
+pub(crate) fn run(program: &Program, connections: u32, report: &mut Report) -> Result<(), Failure> {
     let maximum = getrlimit(Resource::Nofile).maximum;
     let needed = 2 * u64::from(connections) + 100;
     if maximum.is_some_and(|maximum| maximum < needed) {

@@ -18,7 +18,7 @@ use crate::common::suite::{Scene, Suite};
 
 const RATIO_MIN: f64 = 2.0;
 
-pub const SUITE: Suite = Suite {
+pub(crate) const SUITE: Suite = Suite {
     scenes: &[Scene::new(
         "sink",
         "its rate against paho with pymongo",

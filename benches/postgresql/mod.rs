@@ -41,7 +41,7 @@ enum Writer {
     Subscriber(&'static str),
 }
 
-pub const SUITE: Suite = Suite {
+pub(crate) const SUITE: Suite = Suite {
     scenes: &[Scene::new(
         "sink",
         "its rate against paho with psycopg",

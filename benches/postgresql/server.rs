@@ -18,7 +18,7 @@ const NOBODY: u32 = 65_534;
 const READY_WITHIN: Duration = Duration::from_secs(60);
 
 /// Stopped when it is dropped.
-pub struct Server {
+pub(crate) struct Server {
     programs: PathBuf,
     port: u16,
     child: Child,
@@ -26,7 +26,7 @@ pub struct Server {
 }
 
 impl Server {
-    pub fn start() -> Result<Self, Failure> {
+    pub(crate) fn start() -> Result<Self, Failure> {
         let programs = programs()?;
         let directory = tempfile::tempdir_in(environment::bench_directory()?)?;
         let is_root = directory.path().metadata()?.uid() == 0;
@@ -84,7 +84,7 @@ impl Server {
         Ok(server)
     }
 
-    pub fn url(&self, user: &str) -> String {
+    pub(crate) fn url(&self, user: &str) -> String {
         format!(
             "postgresql://{user}@127.0.0.1:{}/postgres?sslmode=disable",
             self.port
@@ -92,7 +92,7 @@ impl Server {
     }
 
     /// Runs statements as the superuser, and returns the rows with `|` between the values.
-    pub fn sql(&self, statements: &str) -> Result<String, Failure> {
+    pub(crate) fn sql(&self, statements: &str) -> Result<String, Failure> {
         output(Command::new(self.programs.join("psql")).args([
             "-XqAt",
             "-c",

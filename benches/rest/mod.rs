@@ -23,7 +23,7 @@ const THREADS: usize = 32;
 const ROUNDS: usize = 5;
 const MESSAGE_INTERVAL: Duration = Duration::from_millis(1);
 
-pub const SUITE: Suite = Suite {
+pub(crate) const SUITE: Suite = Suite {
     scenes: &[Scene::new(
         "paging",
         "paging through 100,000 sessions beside MQTT traffic",

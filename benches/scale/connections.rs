@@ -11,7 +11,7 @@ use crate::common::fleet::Fleet;
 
 const HANDSHAKES: usize = 768;
 
-pub fn run(bench: &mut Bench<'_>) -> Result<(), Failure> {
+pub(crate) fn run(bench: &mut Bench<'_>) -> Result<(), Failure> {
     let per_node = bench.settings.connections;
     let clients = per_node * bench.trio.nodes.len();
     let label = |what: &str| format!("{clients} connections: {what}");

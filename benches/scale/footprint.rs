@@ -15,7 +15,7 @@ const BLOCK_BYTES: u64 = 512;
 
 /// The mean of the nodes.
 #[derive(Debug, Clone, Copy)]
-pub struct Footprint {
+pub(crate) struct Footprint {
     /// Anonymous resident memory.
     pub memory_bytes: f64,
     /// The allocated blocks of the data directory.
@@ -23,7 +23,7 @@ pub struct Footprint {
 }
 
 impl Footprint {
-    pub fn read(trio: &Trio) -> Result<Self, Failure> {
+    pub(crate) fn read(trio: &Trio) -> Result<Self, Failure> {
         let mut memory = 0;
         let mut disk = 0;
         for node in &trio.nodes {
@@ -37,7 +37,7 @@ impl Footprint {
         })
     }
 
-    pub fn above(self, base: Self) -> Self {
+    pub(crate) fn above(self, base: Self) -> Self {
         Self {
             memory_bytes: self.memory_bytes - base.memory_bytes,
             disk_bytes: self.disk_bytes - base.disk_bytes,
@@ -61,7 +61,7 @@ fn allocated_bytes(directory: &Path) -> u64 {
 }
 
 /// Fails if this machine cannot hold the sessions, before the kernel has to kill a process.
-pub fn check_memory(sessions: usize) -> Result<(), Failure> {
+pub(crate) fn check_memory(sessions: usize) -> Result<(), Failure> {
     let available_mb = proc::bytes_in("/proc/meminfo", "MemAvailable:")? / 1_000_000;
     let needed_mb = (sessions as u64).saturating_mul(SESSION_BYTES) / 1_000_000;
     if needed_mb > available_mb {

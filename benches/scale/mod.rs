@@ -30,7 +30,7 @@ const SCATTER: f64 = 1.25;
 const QUEUE_MAX: usize = 1_000;
 
 /// What all steps of a run share.
-pub struct Bench<'a> {
+pub(crate) struct Bench<'a> {
     settings: Settings,
     runtime: Runtime,
     trio: Trio,
@@ -50,7 +50,7 @@ struct Reading {
     figures: [(&'static str, f64); 5],
 }
 
-pub const SUITE: Suite = Suite {
+pub(crate) const SUITE: Suite = Suite {
     scenes: &[Scene::new(
         "sessions",
         "memory, disk, failover, restart, snapshot and connections",

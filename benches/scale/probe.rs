@@ -27,7 +27,7 @@ const PAUSE: Duration = Duration::from_millis(10);
 const ROUND_WITHIN: Duration = Duration::from_secs(30);
 
 /// One client for each node and shard.
-pub struct Probes(Vec<Probe>);
+pub(crate) struct Probes(Vec<Probe>);
 
 struct Probe {
     client: Client,
@@ -86,7 +86,7 @@ impl Probe {
 }
 
 impl Probes {
-    pub async fn connect(servers: &[SocketAddr], shards: u16) -> Result<Self, Failure> {
+    pub(crate) async fn connect(servers: &[SocketAddr], shards: u16) -> Result<Self, Failure> {
         let target = sessions::target(servers)?;
         let run = rand::random::<u32>();
         let mut probes = Vec::new();
@@ -108,14 +108,14 @@ impl Probes {
     }
 
     /// Returns when every client has completed one round.
-    pub async fn round(&mut self) -> Result<(), Failure> {
+    pub(crate) async fn round(&mut self) -> Result<(), Failure> {
         try_join_all(self.0.iter_mut().map(Probe::round))
             .await
             .map(drop)
     }
 
     /// Repeats rounds until `event` ends. A round that is in progress then still counts.
-    pub async fn during<T>(
+    pub(crate) async fn during<T>(
         &mut self,
         event: impl Future<Output = Result<T, Failure>>,
     ) -> Result<(Times, T), Failure> {
@@ -139,7 +139,7 @@ impl Probes {
         Ok((all, outcome))
     }
 
-    pub async fn measure(&mut self, length: Duration) -> Result<Times, Failure> {
+    pub(crate) async fn measure(&mut self, length: Duration) -> Result<Times, Failure> {
         let pause = async {
             sleep(length).await;
             Ok(())
@@ -148,7 +148,7 @@ impl Probes {
     }
 }
 
-pub fn describe(times: &Times) -> String {
+pub(crate) fn describe(times: &Times) -> String {
     format!(
         "p50 {:.1}, p99 {:.1}, max {:.0} ms ({} rounds)",
         times.at(0.5),

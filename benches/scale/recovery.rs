@@ -29,7 +29,7 @@ fn others(trio: &Trio, node: usize) -> Vec<SocketAddr> {
 
 /// Kills the leader of the first shard. Returns it, and the time until the clients of the other
 /// nodes have completed a round through every shard.
-pub fn kill_leader(bench: &mut Bench<'_>) -> Result<(usize, Duration), Failure> {
+pub(crate) fn kill_leader(bench: &mut Bench<'_>) -> Result<(usize, Duration), Failure> {
     let Bench { runtime, trio, .. } = bench;
     let victim = trio.wait_leaders()?[&0];
     let mut probes = runtime.block_on(Probes::connect(&others(trio, victim), trio.shards))?;
@@ -41,7 +41,7 @@ pub fn kill_leader(bench: &mut Bench<'_>) -> Result<(usize, Duration), Failure> 
 }
 
 /// Starts a stopped node. Returns the time until it is ready.
-pub fn restart(bench: &mut Bench<'_>, node: usize) -> Result<Duration, Failure> {
+pub(crate) fn restart(bench: &mut Bench<'_>, node: usize) -> Result<Duration, Failure> {
     let took = launch(&mut bench.trio.nodes[node])?;
     bench.trio.wait_ready()?;
     Ok(took)
@@ -49,7 +49,7 @@ pub fn restart(bench: &mut Bench<'_>, node: usize) -> Result<Duration, Failure> 
 
 /// Kills a node, deletes its data and starts it. Reports the latency on the other nodes before
 /// that start and after it. Returns the time until the node is ready.
-pub fn refill(
+pub(crate) fn refill(
     bench: &mut Bench<'_>,
     node: usize,
     label: &dyn Fn(&str) -> String,

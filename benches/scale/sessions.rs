@@ -20,7 +20,12 @@ const COUNT_WITHIN: Duration = Duration::from_secs(10);
 const MESSAGE_WITHIN: Duration = Duration::from_secs(30);
 
 /// Counts the cluster's sessions, and resumes an evenly spaced sample of them on `node`.
-pub fn check(bench: &mut Bench<'_>, node: usize, size: usize, what: &str) -> Result<(), Failure> {
+pub(crate) fn check(
+    bench: &mut Bench<'_>,
+    node: usize,
+    size: usize,
+    what: &str,
+) -> Result<(), Failure> {
     let target = target(&[bench.trio.nodes[node].mqtt])?;
     let sample = stream::iter((0..size).step_by(size.div_ceil(SAMPLE)));
     let resumed = sample

@@ -17,7 +17,7 @@ const CONNECTIONS_MAX: usize = 100_000;
 /// Descriptors left for storage, peers and HTTP, if that is more than a twentieth of the limit.
 const RESERVED_FILES: usize = 1_000;
 
-pub struct Settings {
+pub(crate) struct Settings {
     pub quick: bool,
     pub program: Program,
     pub sizes: Vec<usize>,
@@ -30,7 +30,7 @@ pub struct Settings {
 }
 
 impl Settings {
-    pub fn read() -> Result<Self, Failure> {
+    pub(crate) fn read() -> Result<Self, Failure> {
         let quick = environment::is_quick();
         let sizes = match text("SESSIONS") {
             Some(list) => parse_sizes(&list)?,
@@ -48,7 +48,7 @@ impl Settings {
     }
 
     /// A quick run has no goals for its ratios, because its figures are mostly noise.
-    pub fn goal(&self, goal: String, is_met: bool) -> Option<(String, bool)> {
+    pub(crate) fn goal(&self, goal: String, is_met: bool) -> Option<(String, bool)> {
         (!self.quick).then_some((goal, is_met))
     }
 }

@@ -7,14 +7,14 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 
-pub struct AllowAll {
+pub(crate) struct AllowAll {
     pub url: String,
     requests: Arc<AtomicUsize>,
 }
 
 impl AllowAll {
     /// The service runs on the current runtime, and ends with it.
-    pub async fn start() -> io::Result<Self> {
+    pub(crate) async fn start() -> io::Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let service = Self {
             url: format!("http://{}/", listener.local_addr()?),
@@ -29,7 +29,7 @@ impl AllowAll {
         Ok(service)
     }
 
-    pub fn requests(&self) -> usize {
+    pub(crate) fn requests(&self) -> usize {
         self.requests.load(Ordering::Relaxed)
     }
 }

@@ -1,8 +1,8 @@
 //! Runs a broker as a process on a free port, and kills it on drop.
 
-pub mod callgrind;
-pub mod config;
-pub mod program;
+pub(crate) mod callgrind;
+pub(crate) mod config;
+pub(crate) mod program;
 
 use std::fs::{self, File};
 use std::net::SocketAddr;
@@ -27,12 +27,12 @@ use crate::common::process::Process;
 
 const READY_WITHIN: Duration = Duration::from_secs(30);
 const READY_UNDER_CALLGRIND_WITHIN: Duration = Duration::from_secs(180);
-pub const LOG: &str = "broker.log";
+pub(crate) const LOG: &str = "broker.log";
 /// How much of the log an error message quotes.
 const LOG_LINES: usize = 10;
 
 /// A running broker.
-pub struct Broker {
+pub(crate) struct Broker {
     pub address: SocketAddr,
     pub pid: u32,
     program: BrokerProgram,
@@ -50,18 +50,21 @@ impl Broker {
     /// # Errors
     ///
     /// Fails if the broker exits or does not respond in time. The message includes its log.
-    pub fn start(program: &BrokerProgram, queue_max: usize) -> Result<Self, Failure> {
+    pub(crate) fn start(program: &BrokerProgram, queue_max: usize) -> Result<Self, Failure> {
         Self::start_as(program, queue_max, false, &Feature::default())
     }
 
     /// Like [`Self::start`], under callgrind.
-    pub fn start_counted(program: &BrokerProgram, queue_max: usize) -> Result<Self, Failure> {
+    pub(crate) fn start_counted(
+        program: &BrokerProgram,
+        queue_max: usize,
+    ) -> Result<Self, Failure> {
         Self::start_as(program, queue_max, true, &Feature::default())
     }
 
     /// Starts the same build of TroupeMQ again, with default queues and a feature. Returns `None`
     /// if it is too old for that.
-    pub fn start_another(&self, feature: &Feature<'_>) -> Result<Option<Self>, Failure> {
+    pub(crate) fn start_another(&self, feature: &Feature<'_>) -> Result<Option<Self>, Failure> {
         let path = self.directory.path().join("feature.xml");
         fs::write(
             &path,
@@ -84,7 +87,7 @@ impl Broker {
     }
 
     /// `None` unless the broker runs under callgrind.
-    pub fn counters(&self) -> Option<Counters<'_>> {
+    pub(crate) fn counters(&self) -> Option<Counters<'_>> {
         self.is_counted.then(|| Counters {
             pid: self.pid,
             directory: self.directory.path(),
@@ -146,7 +149,7 @@ impl Broker {
 
 /// Waits until the process accepts an MQTT client with the TLS settings and login of `client`. An
 /// error includes the end of the log in `directory`.
-pub fn wait_until_ready(
+pub(crate) fn wait_until_ready(
     process: &Process,
     address: SocketAddr,
     client: TargetPlan,

@@ -24,7 +24,7 @@ const STYLE: &str = "text{fill:#1c2430}.page{fill:#fff}.note{fill:#59636e}.ours{
     @media(prefers-color-scheme:dark){text{fill:#e6edf3}.page{fill:#0d1117}.note{fill:#9198a1}.ours{fill:#4493f8}.peer{fill:#6e7681}}";
 
 /// `None` if nothing was measured.
-pub fn clusters(results: &Results<'_>, programs: &[BrokerProgram]) -> Option<String> {
+pub(crate) fn clusters(results: &Results<'_>, programs: &[BrokerProgram]) -> Option<String> {
     let drawn = AGAINST_CLUSTERS
         .iter()
         .filter(|goal| goal.figure.unit == CPU_MESSAGE.unit);

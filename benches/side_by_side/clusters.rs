@@ -31,7 +31,7 @@ fn offline_messages() -> usize {
 }
 
 /// The loads, as the report describes them.
-pub fn description(settings: &Settings) -> String {
+pub(crate) fn description(settings: &Settings) -> String {
     let Settings {
         payload_bytes,
         handshakes,
@@ -50,15 +50,15 @@ pub fn description(settings: &Settings) -> String {
     )
 }
 
-pub fn clean_storm(stage: &mut Stage<'_>) -> Result<Round, Failure> {
+pub(crate) fn clean_storm(stage: &mut Stage<'_>) -> Result<Round, Failure> {
     loads::connects(stage, clean_clients(), stage.settings.handshakes).map(without_memory)
 }
 
-pub fn persistent_storm(stage: &mut Stage<'_>) -> Result<Round, Failure> {
+pub(crate) fn persistent_storm(stage: &mut Stage<'_>) -> Result<Round, Failure> {
     devices::connect(stage, stage.settings.devices, &[], |_, _| ())
 }
 
-pub fn full_load(stage: &mut Stage<'_>) -> Result<Round, Failure> {
+pub(crate) fn full_load(stage: &mut Stage<'_>) -> Result<Round, Failure> {
     let settings = stage.settings;
     let plan = FlowPlan {
         warm_up: settings.settle,
@@ -69,7 +69,7 @@ pub fn full_load(stage: &mut Stage<'_>) -> Result<Round, Failure> {
     loads::messages(stage, loads::persistent(plan))
 }
 
-pub fn offline(stage: &mut Stage<'_>) -> Result<Round, Failure> {
+pub(crate) fn offline(stage: &mut Stage<'_>) -> Result<Round, Failure> {
     let plan = OfflinePlan {
         sessions: SUBSCRIBERS,
         messages: offline_messages(),

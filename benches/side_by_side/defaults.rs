@@ -13,12 +13,12 @@ use crate::Failure;
 use crate::common::environment::pick;
 
 /// A typical flush time of a network volume.
-pub const FLUSH_MS: usize = 4;
+pub(crate) const FLUSH_MS: usize = 4;
 /// The messages that one subscriber drains.
-pub const BACKLOG: usize = 100_000;
+pub(crate) const BACKLOG: usize = 100_000;
 
 /// The loads, as the report describes them.
-pub fn description(settings: &Settings) -> String {
+pub(crate) fn description(settings: &Settings) -> String {
     format!(
         "QoS 1, {} bytes per message and persistent subscribers, with MQTT 3.1.1 unless a scenario names MQTT 5. Fan-in and \
          group: {} publishers with one message in flight each. These and the single publisher are measured for {} s, and the \
@@ -38,7 +38,10 @@ pub fn description(settings: &Settings) -> String {
 }
 
 /// With a Receive Maximum, the clients use MQTT 5.
-pub fn fan_in(stage: &mut Stage<'_>, receive_maximum: Option<u16>) -> Result<Round, Failure> {
+pub(crate) fn fan_in(
+    stage: &mut Stage<'_>,
+    receive_maximum: Option<u16>,
+) -> Result<Round, Failure> {
     if receive_maximum.is_some() {
         stage.version = ProtocolVersion::V5;
     }
@@ -53,7 +56,7 @@ pub fn fan_in(stage: &mut Stage<'_>, receive_maximum: Option<u16>) -> Result<Rou
     loads::messages(stage, plan)
 }
 
-pub fn group(stage: &mut Stage<'_>) -> Result<Round, Failure> {
+pub(crate) fn group(stage: &mut Stage<'_>) -> Result<Round, Failure> {
     let shape = Shape::Shared {
         publishers: stage.settings.fan,
         members: 3,
@@ -61,11 +64,11 @@ pub fn group(stage: &mut Stage<'_>) -> Result<Round, Failure> {
     loads::messages(stage, flow(stage.settings, shape, 1))
 }
 
-pub fn one_publisher(stage: &mut Stage<'_>) -> Result<Round, Failure> {
+pub(crate) fn one_publisher(stage: &mut Stage<'_>) -> Result<Round, Failure> {
     loads::messages(stage, flow(stage.settings, Shape::Pairs { pairs: 1 }, 500))
 }
 
-pub fn drain(stage: &mut Stage<'_>) -> Result<Round, Failure> {
+pub(crate) fn drain(stage: &mut Stage<'_>) -> Result<Round, Failure> {
     let plan = OfflinePlan {
         sessions: 1,
         messages: backlog(),

@@ -12,9 +12,9 @@ use super::watch::Stage;
 use crate::Failure;
 
 /// A session expiry longer than any scene.
-pub const SESSION_S: u32 = 3600;
+pub(crate) const SESSION_S: u32 = 3600;
 /// A device's client id is this prefix and its number.
-pub const ID_PREFIX: &str = "device-";
+pub(crate) const ID_PREFIX: &str = "device-";
 
 /// A device sends a CONNECT and a SUBSCRIBE, and each is one command in a Raft log.
 const COMMANDS_EACH: f64 = 2.0;
@@ -32,7 +32,7 @@ impl<F: FnMut(&Stage<'_>, Mark)> Observer for Sampler<'_, '_, F> {
 
 /// Connects `clients` devices to the servers in turn, in a closed loop, and removes their sessions
 /// afterwards. They stay connected until `at_mark` has returned for [`Mark::Held`].
-pub fn connect(
+pub(crate) fn connect(
     stage: &mut Stage<'_>,
     clients: usize,
     options: &[&str],
@@ -68,7 +68,7 @@ pub fn connect(
 }
 
 /// The scene in which all devices connect and subscribe.
-pub fn storm(stage: &mut Stage<'_>) -> Result<Round, Failure> {
+pub(crate) fn storm(stage: &mut Stage<'_>) -> Result<Round, Failure> {
     let clients = stage.settings.clients;
     let before = stage.raft_entries();
     let mut after = None;
@@ -85,7 +85,7 @@ pub fn storm(stage: &mut Stage<'_>) -> Result<Round, Failure> {
 }
 
 /// The scene in which all devices resume their stored sessions and repeat their subscriptions.
-pub fn reconnect(stage: &mut Stage<'_>) -> Result<Round, Failure> {
+pub(crate) fn reconnect(stage: &mut Stage<'_>) -> Result<Round, Failure> {
     connect(
         stage,
         stage.settings.clients,

@@ -18,7 +18,7 @@ use crate::common::new_runtime;
 const TOPIC_PREFIX: &str = "$client-events/all/client-id/";
 const INBOX_BYTES: usize = 64 * 1024;
 
-pub fn storm(stage: &mut Stage<'_>) -> Result<Round, Failure> {
+pub(crate) fn storm(stage: &mut Stage<'_>) -> Result<Round, Failure> {
     let count = stage.settings.clients;
     let target = Target::find(&stage.target())?;
     let runtime = new_runtime()?;

@@ -7,7 +7,7 @@ use crate::Failure;
 
 /// A quantity that scenes measure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Figure {
+pub(crate) struct Figure {
     pub name: &'static str,
     pub unit: &'static str,
     pub combine: Combine,
@@ -15,7 +15,7 @@ pub struct Figure {
 
 /// How the rounds are combined into one value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Combine {
+pub(crate) enum Combine {
     /// The median, or the worst of a failover. The variant says which direction is better.
     HigherIsBetter,
     LowerIsBetter,
@@ -23,43 +23,43 @@ pub enum Combine {
     Total,
 }
 
-pub const CPU_CONNECT: Figure = lower("CPU per connect", "µs");
-pub const CPU_ARRIVAL: Figure = lower("CPU per arriving device", "µs");
-pub const CPU_BUSIEST: Figure = lower("CPU per connect, busiest node", "µs");
-pub const CPU_MESSAGE: Figure = lower("CPU per message", "µs");
-pub const CPU_STORE: Figure = lower("CPU per stored message", "µs");
-pub const CPU_DELIVER: Figure = lower("CPU per delivered message", "µs");
-pub const CONNECTS: Figure = higher("connects", "per second");
-pub const MESSAGES: Figure = higher("messages received", "per second");
-pub const STORED: Figure = higher("messages stored", "per second");
-pub const DELIVERED: Figure = higher("messages delivered", "per second");
-pub const COMMANDS: Figure = higher("commands", "per Raft entry");
-pub const P50: Figure = lower("latency, p50", "ms");
-pub const P99: Figure = lower("latency, p99", "ms");
-pub const EVENT_DELAY: Figure = lower("last event after the storm", "ms");
-pub const CONNECTION_MEMORY: Figure = lower("memory per idle connection", "KiB");
-pub const MESSAGE_MEMORY: Figure = lower("memory per queued message", "bytes");
-pub const PEAK_MEMORY: Figure = lower("peak memory of a node", "MiB");
-pub const CORES: Figure = lower("CPU in use", "cores");
-pub const DISK_WRITES: Figure = lower("disk writes", "per node and second");
-pub const RESUMED: Figure = higher("TLS sessions resumed", "%");
-pub const DELAYED_FLUSHES: Figure = lower("delayed flushes", "all nodes");
-pub const FLUSH_DELAY: Figure = lower("mean delay of a flush", "ms");
-pub const WRITTEN: Figure = lower("written", "MB per node and second");
-pub const ALL_BACK: Figure = lower("time until all are back", "s");
-pub const OTHERS_P99: Figure = lower("PUBACK in an outage, p99", "ms");
-pub const FAILOVER: Figure = lower("PUBACK in an outage, longest", "ms");
-pub const READINGS: Figure = total("readings acknowledged");
-pub const READINGS_MISSING: Figure = total("readings missing");
-pub const COMMANDS_MISSING: Figure = total("commands missing");
-pub const DUPLICATED: Figure = total("messages delivered again");
-pub const STATES: Figure = total("states checked");
-pub const STATES_WRONG: Figure = total("wrong states");
-pub const NOT_BACK: Figure = total("clients not back");
+pub(crate) const CPU_CONNECT: Figure = lower("CPU per connect", "µs");
+pub(crate) const CPU_ARRIVAL: Figure = lower("CPU per arriving device", "µs");
+pub(crate) const CPU_BUSIEST: Figure = lower("CPU per connect, busiest node", "µs");
+pub(crate) const CPU_MESSAGE: Figure = lower("CPU per message", "µs");
+pub(crate) const CPU_STORE: Figure = lower("CPU per stored message", "µs");
+pub(crate) const CPU_DELIVER: Figure = lower("CPU per delivered message", "µs");
+pub(crate) const CONNECTS: Figure = higher("connects", "per second");
+pub(crate) const MESSAGES: Figure = higher("messages received", "per second");
+pub(crate) const STORED: Figure = higher("messages stored", "per second");
+pub(crate) const DELIVERED: Figure = higher("messages delivered", "per second");
+pub(crate) const COMMANDS: Figure = higher("commands", "per Raft entry");
+pub(crate) const P50: Figure = lower("latency, p50", "ms");
+pub(crate) const P99: Figure = lower("latency, p99", "ms");
+pub(crate) const EVENT_DELAY: Figure = lower("last event after the storm", "ms");
+pub(crate) const CONNECTION_MEMORY: Figure = lower("memory per idle connection", "KiB");
+pub(crate) const MESSAGE_MEMORY: Figure = lower("memory per queued message", "bytes");
+pub(crate) const PEAK_MEMORY: Figure = lower("peak memory of a node", "MiB");
+pub(crate) const CORES: Figure = lower("CPU in use", "cores");
+pub(crate) const DISK_WRITES: Figure = lower("disk writes", "per node and second");
+pub(crate) const RESUMED: Figure = higher("TLS sessions resumed", "%");
+pub(crate) const DELAYED_FLUSHES: Figure = lower("delayed flushes", "all nodes");
+pub(crate) const FLUSH_DELAY: Figure = lower("mean delay of a flush", "ms");
+pub(crate) const WRITTEN: Figure = lower("written", "MB per node and second");
+pub(crate) const ALL_BACK: Figure = lower("time until all are back", "s");
+pub(crate) const OTHERS_P99: Figure = lower("PUBACK in an outage, p99", "ms");
+pub(crate) const FAILOVER: Figure = lower("PUBACK in an outage, longest", "ms");
+pub(crate) const READINGS: Figure = total("readings acknowledged");
+pub(crate) const READINGS_MISSING: Figure = total("readings missing");
+pub(crate) const COMMANDS_MISSING: Figure = total("commands missing");
+pub(crate) const DUPLICATED: Figure = total("messages delivered again");
+pub(crate) const STATES: Figure = total("states checked");
+pub(crate) const STATES_WRONG: Figure = total("wrong states");
+pub(crate) const NOT_BACK: Figure = total("clients not back");
 
 impl Figure {
     /// The figure of a single node that this one is compared with.
-    pub fn on_one_node(self) -> Self {
+    pub(crate) fn on_one_node(self) -> Self {
         if self == CPU_BUSIEST {
             CPU_CONNECT
         } else {
@@ -68,7 +68,7 @@ impl Figure {
     }
 }
 
-pub const fn lower(name: &'static str, unit: &'static str) -> Figure {
+pub(crate) const fn lower(name: &'static str, unit: &'static str) -> Figure {
     Figure {
         name,
         unit,
@@ -94,7 +94,7 @@ const fn total(name: &'static str) -> Figure {
 
 /// One scene, played once against one broker.
 #[derive(Debug, Default)]
-pub struct Round {
+pub(crate) struct Round {
     pub values: Vec<(Figure, f64)>,
     /// What went wrong, such as lost messages.
     pub faults: Vec<String>,
@@ -109,7 +109,7 @@ pub struct Round {
 }
 
 impl Round {
-    pub fn of(values: Vec<(Figure, f64)>) -> Self {
+    pub(crate) fn of(values: Vec<(Figure, f64)>) -> Self {
         Self {
             values,
             ..Self::default()
@@ -117,7 +117,7 @@ impl Round {
     }
 
     /// A round that the load generator played and checked.
-    pub fn checked(outcome: Outcome, values: Vec<(Figure, f64)>) -> Self {
+    pub(crate) fn checked(outcome: Outcome, values: Vec<(Figure, f64)>) -> Self {
         let refused = outcome.figure("refused").filter(|count| *count > 0.0);
         let mut faults = outcome.faults;
         faults.extend(refused.map(|count| format!("{count} messages refused")));
@@ -134,7 +134,7 @@ impl Round {
         }
     }
 
-    pub fn failed(error: &Failure) -> Self {
+    pub(crate) fn failed(error: &Failure) -> Self {
         Self {
             faults: vec![error.to_string()],
             ..Self::default()

@@ -36,23 +36,23 @@ const LARGE_NICENESS: i32 = 12;
 
 /// How the first server fails. It has the backend and a third of the devices, and does not return.
 #[derive(Clone, Copy)]
-pub struct NodeFailure {
+pub(crate) struct NodeFailure {
     signal: &'static str,
     /// Longer than any broker needs to notice it, so that a late message does not count as missing.
     drain_s: u64,
 }
 
-pub const CRASH: NodeFailure = NodeFailure {
+pub(crate) const CRASH: NodeFailure = NodeFailure {
     signal: "KILL",
     drain_s: 20,
 };
-pub const SILENCE: NodeFailure = NodeFailure {
+pub(crate) const SILENCE: NodeFailure = NodeFailure {
     signal: "STOP",
     drain_s: 90,
 };
 
 /// The load, as the report describes it.
-pub fn description(settings: &Settings) -> String {
+pub(crate) fn description(settings: &Settings) -> String {
     format!(
         "Fleet: {} devices with TLS and their own logins send {} readings a second for {} s. Each of its scenarios has a \
          new cluster, with [its own settings](../docs/internals/peer-benchmarks.md#the-fleet).",
@@ -63,7 +63,7 @@ pub fn description(settings: &Settings) -> String {
 }
 
 /// Like [`description`], for the large fleet.
-pub fn large_description(settings: &Settings) -> String {
+pub(crate) fn large_description(settings: &Settings) -> String {
     format!(
         "Large fleet: {} devices with MQTT 5 send {} readings a second for {} s, with \
          [its own settings](../docs/internals/benchmarks.md#the-large-fleet).",
@@ -73,7 +73,7 @@ pub fn large_description(settings: &Settings) -> String {
     )
 }
 
-pub fn play(stage: &Stage<'_>, failure: Option<NodeFailure>) -> Result<Round, Failure> {
+pub(crate) fn play(stage: &Stage<'_>, failure: Option<NodeFailure>) -> Result<Round, Failure> {
     let settings = stage.settings;
     let mut command = fleet_command(stage, 0..settings.devices, failure)?;
     command
@@ -84,7 +84,7 @@ pub fn play(stage: &Stage<'_>, failure: Option<NodeFailure>) -> Result<Round, Fa
 }
 
 /// Two generators share the devices, because one process often may not open enough files.
-pub fn play_large(stage: &mut Stage<'_>) -> Result<Round, Failure> {
+pub(crate) fn play_large(stage: &mut Stage<'_>) -> Result<Round, Failure> {
     let settings = stage.settings;
     stage.version = ProtocolVersion::V5;
     for pid in stage.pids() {

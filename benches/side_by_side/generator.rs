@@ -29,7 +29,7 @@ const MARKS: [Mark; 7] = [
 
 /// The parts of the result file that the scenes use.
 #[derive(Deserialize)]
-pub struct Outcome {
+pub(crate) struct Outcome {
     figures: BTreeMap<String, Option<f64>>,
     times_ms: BTreeMap<String, Times>,
     pub series: Vec<Slice>,
@@ -38,24 +38,24 @@ pub struct Outcome {
 }
 
 #[derive(Deserialize)]
-pub struct LoadTool {
+pub(crate) struct LoadTool {
     /// From 0 to 1.
     pub busiest_thread: Option<f64>,
     pub bottleneck: Option<String>,
 }
 
 impl Outcome {
-    pub fn figure(&self, key: &str) -> Option<f64> {
+    pub(crate) fn figure(&self, key: &str) -> Option<f64> {
         *self.figures.get(key)?
     }
 
-    pub fn times(&self, key: &str) -> Option<Times> {
+    pub(crate) fn times(&self, key: &str) -> Option<Times> {
         self.times_ms.get(key).copied()
     }
 }
 
 /// The command for a plan over plain TCP.
-pub fn command(
+pub(crate) fn command(
     program: &Path,
     Plan {
         target,
@@ -91,7 +91,7 @@ pub fn command(
 }
 
 /// The command for a scenario and its options, with the target's addresses and MQTT version.
-pub fn bench(program: &Path, options: &str, target: &TargetPlan) -> Command {
+pub(crate) fn bench(program: &Path, options: &str, target: &TargetPlan) -> Command {
     let sources: Vec<String> = target.sources.iter().map(ToString::to_string).collect();
     let mut command = Command::new(program);
     command
@@ -104,12 +104,12 @@ pub fn bench(program: &Path, options: &str, target: &TargetPlan) -> Command {
 }
 
 /// The load generator waits at each mark until the observer has returned.
-pub fn run(command: Command, observer: &mut dyn Observer) -> Result<Outcome, Failure> {
+pub(crate) fn run(command: Command, observer: &mut dyn Observer) -> Result<Outcome, Failure> {
     run_together(vec![command], observer)
 }
 
 /// Like [`run`], for the parts of one fleet. The observer gets a mark when all have reached it.
-pub fn run_together(
+pub(crate) fn run_together(
     commands: Vec<Command>,
     observer: &mut dyn Observer,
 ) -> Result<Outcome, Failure> {

@@ -8,7 +8,7 @@ use super::figure::{
 };
 
 /// A row of the summary.
-pub struct Goal {
+pub(crate) struct Goal {
     pub title: &'static str,
     pub scene: &'static str,
     pub figure: Figure,
@@ -18,7 +18,7 @@ pub struct Goal {
 
 impl Goal {
     /// "goal", "target" or "missed".
-    pub fn verdict(&self, ratio: f64) -> &'static str {
+    pub(crate) fn verdict(&self, ratio: f64) -> &'static str {
         let meets = |bound| {
             if self.figure.combine == Combine::HigherIsBetter {
                 ratio >= bound
@@ -60,7 +60,7 @@ const fn shown(title: &'static str, scene: &'static str, figure: Figure) -> Goal
 }
 
 /// The summary of the comparison of clusters.
-pub const AGAINST_CLUSTERS: [Goal; 22] = [
+pub(crate) const AGAINST_CLUSTERS: [Goal; 22] = [
     shown("Fleet: median latency", "fleet", P50),
     shown("Fleet: p99 latency", "fleet", P99),
     shown("Fleet: CPU", "fleet", CORES),
@@ -118,7 +118,7 @@ pub const AGAINST_CLUSTERS: [Goal; 22] = [
 ];
 
 /// TroupeMQ's value divided by that of the best peer.
-pub const AGAINST_PEERS: [Goal; 20] = [
+pub(crate) const AGAINST_PEERS: [Goal; 20] = [
     row("Connect, clean start", "connect", CPU_CONNECT, 1.3, 1.0),
     row(
         "Connect and subscribe, persistent session",
@@ -214,7 +214,7 @@ pub const AGAINST_PEERS: [Goal; 20] = [
 ];
 
 /// TroupeMQ's value divided by its own in the scene's baseline.
-pub const AGAINST_BASELINE: [Goal; 4] = [
+pub(crate) const AGAINST_BASELINE: [Goal; 4] = [
     row(
         "CPU per connect, busiest of three nodes",
         "three-connect-subscribe",
@@ -240,7 +240,7 @@ pub const AGAINST_BASELINE: [Goal; 4] = [
 ];
 
 /// TroupeMQ's value divided by that of `TROUPEMQ_BENCH_BASE`. The bounds are for release 0.3.0.
-pub const AGAINST_RELEASE: [Goal; 14] = [
+pub(crate) const AGAINST_RELEASE: [Goal; 14] = [
     row(
         "Slow flushes: fan-in rate",
         "slow-fanin",

@@ -13,7 +13,7 @@ use super::instructions;
 use super::results::{Results, Row};
 use crate::Failure;
 
-pub const LIMITS_FILE: &str = "limits.txt";
+pub(crate) const LIMITS_FILE: &str = "limits.txt";
 const LIMITS_HEAD: &str =
     "# The most that one operation may cost. docs/internals/benchmarks.md describes the counts.\n";
 
@@ -39,10 +39,10 @@ const FEATURE_RATIO_MAX: f64 = 1.1;
 const AT_MOST: Tolerance = Tolerance { min: 0.0, max: 1.0 };
 
 /// The checked-in limits, by the name of the figure.
-pub struct Guard(BTreeMap<String, f64>);
+pub(crate) struct Guard(BTreeMap<String, f64>);
 
 /// A measured count and its limit.
-pub struct Check {
+pub(crate) struct Check {
     pub name: String,
     pub count: f64,
     pub limit: Option<f64>,
@@ -51,7 +51,7 @@ pub struct Check {
 
 impl Guard {
     /// The file is read at run time, so that new limits need no new build.
-    pub fn read() -> Result<Self, Failure> {
+    pub(crate) fn read() -> Result<Self, Failure> {
         let path = Path::new(env!("CARGO_MANIFEST_DIR"))
             .join("benches/side_by_side")
             .join(LIMITS_FILE);
@@ -74,7 +74,7 @@ impl Guard {
     }
 
     /// One check for each count of instructions that was measured.
-    pub fn check(&self, results: &Results<'_>) -> Vec<Check> {
+    pub(crate) fn check(&self, results: &Results<'_>) -> Vec<Check> {
         let check = |row: &Row<'_>| {
             // It is only the base of the features' limits. `clean-message` guards the same code.
             if row.figure == instructions::WARM_MESSAGE {
@@ -106,7 +106,7 @@ impl Guard {
     }
 
     /// The file of limits with the measured counts. The other limits stay.
-    pub fn updated(&self, checks: &[Check]) -> String {
+    pub(crate) fn updated(&self, checks: &[Check]) -> String {
         let mut limits = self.0.clone();
         let recorded = checks
             .iter()
@@ -122,7 +122,7 @@ impl Guard {
 
 impl Check {
     /// Why the count does not match its limit.
-    pub fn fault(&self) -> Option<&'static str> {
+    pub(crate) fn fault(&self) -> Option<&'static str> {
         match self.limit {
             None => Some("no limit is recorded"),
             Some(limit) if self.count > limit * self.tolerance.max => Some("above the limit"),

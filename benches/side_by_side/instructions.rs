@@ -22,7 +22,7 @@ use super::watch::Stage;
 use crate::Failure;
 use crate::common::new_runtime;
 
-pub const SCENE: &str = "instructions";
+pub(crate) const SCENE: &str = "instructions";
 
 /// The sizes are the same in every run, because the limits depend on them.
 const CLIENTS: usize = 1_000;
@@ -30,7 +30,7 @@ const PAIRS: usize = 50;
 const BURSTS: usize = 10;
 const BURST_MESSAGES: u16 = 16;
 const MESSAGES: usize = PAIRS * BURSTS * BURST_MESSAGES as usize;
-pub const CONNECTIONS: usize = 2 * CLIENTS + 5 * PAIRS;
+pub(crate) const CONNECTIONS: usize = 2 * CLIENTS + 5 * PAIRS;
 /// The pause in which the broker writes its state. The counted methods do not run in an idle
 /// broker.
 const SETTLE: Duration = Duration::from_secs(3);
@@ -74,14 +74,14 @@ const CLEAN_MESSAGE: &[Count] = &[(lower("clean-message/arbiter", UNIT), ARBITER
 
 /// A message of pairs that have exchanged one burst before: without a feature, and with each of
 /// them.
-pub const WARM_MESSAGE: Figure = lower("warm-message/arbiter", UNIT);
-pub const AUTHORIZED_MESSAGE: Figure = lower("authorized-message/arbiter", UNIT);
-pub const MOUNTED_MESSAGE: Figure = lower("mounted-message/arbiter", UNIT);
+pub(crate) const WARM_MESSAGE: Figure = lower("warm-message/arbiter", UNIT);
+pub(crate) const AUTHORIZED_MESSAGE: Figure = lower("authorized-message/arbiter", UNIT);
+pub(crate) const MOUNTED_MESSAGE: Figure = lower("mounted-message/arbiter", UNIT);
 
 const NOT_COUNTED: &str = "instructions are counted on one node only";
 
 /// Every client stays connected to the end, so that no disconnect is counted.
-pub fn play(stage: &mut Stage<'_>) -> Result<Round, Failure> {
+pub(crate) fn play(stage: &mut Stage<'_>) -> Result<Round, Failure> {
     let counters = stage
         .broker()
         .and_then(Broker::counters)

@@ -15,16 +15,16 @@ use super::watch::Stage;
 use crate::Failure;
 
 /// Missing messages count as lost after this long without progress.
-pub const DRAIN: Duration = Duration::from_secs(10);
+pub(crate) const DRAIN: Duration = Duration::from_secs(10);
 const ONE_PAIR: Shape = Shape::Pairs { pairs: 1 };
 const SERIAL_PAIRS: u32 = 16;
 
-pub fn storm(stage: &mut Stage<'_>) -> Result<Round, Failure> {
+pub(crate) fn storm(stage: &mut Stage<'_>) -> Result<Round, Failure> {
     connects(stage, stage.settings.clients, stage.settings.handshakes)
 }
 
 /// The clients have clean sessions, and `handshakes` of them connect at a time.
-pub fn connects(
+pub(crate) fn connects(
     stage: &mut Stage<'_>,
     clients: usize,
     handshakes: usize,
@@ -60,7 +60,7 @@ pub fn connects(
     Ok(Round::checked(outcome, values))
 }
 
-pub fn serial_connects(stage: &mut Stage<'_>) -> Result<Round, Failure> {
+pub(crate) fn serial_connects(stage: &mut Stage<'_>) -> Result<Round, Failure> {
     // Each load thread has at least one handshake in progress.
     stage.load_threads = 1;
     let mut round = connects(stage, stage.settings.serial, 1)?;
@@ -72,14 +72,17 @@ pub fn serial_connects(stage: &mut Stage<'_>) -> Result<Round, Failure> {
 }
 
 /// One publisher sends the next message when its subscriber has received the last.
-pub fn serial_messages(stage: &mut Stage<'_>, session_expiry_s: u32) -> Result<Round, Failure> {
+pub(crate) fn serial_messages(
+    stage: &mut Stage<'_>,
+    session_expiry_s: u32,
+) -> Result<Round, Failure> {
     stage.load_threads = 1;
     messages(stage, serial(stage.settings, session_expiry_s))
 }
 
 /// The mean of [`serial_messages`] over several pairs in turn. The kernel decides whether the
 /// clients of a pair get the same thread of the broker, which saves a third of the CPU time.
-pub fn serial_pairs(stage: &mut Stage<'_>, session_expiry_s: u32) -> Result<Round, Failure> {
+pub(crate) fn serial_pairs(stage: &mut Stage<'_>, session_expiry_s: u32) -> Result<Round, Failure> {
     stage.load_threads = 1;
     let mut mean = Round::default();
     for _ in 0..SERIAL_PAIRS {
@@ -110,7 +113,7 @@ fn serial(settings: &Settings, session_expiry_s: u32) -> FlowPlan {
     }
 }
 
-pub fn messages(stage: &mut Stage<'_>, plan: FlowPlan) -> Result<Round, Failure> {
+pub(crate) fn messages(stage: &mut Stage<'_>, plan: FlowPlan) -> Result<Round, Failure> {
     // At full speed, latency only shows the size of the window.
     let reports_latency = plan.rate.is_some() || (plan.shape == ONE_PAIR && plan.in_flight == 1);
     let outcome = stage.run(Load::Flow(plan))?;
@@ -128,7 +131,7 @@ pub fn messages(stage: &mut Stage<'_>, plan: FlowPlan) -> Result<Round, Failure>
     Ok(Round::checked(outcome, values))
 }
 
-pub fn flow(settings: &Settings, shape: Shape, qos: QoS) -> FlowPlan {
+pub(crate) fn flow(settings: &Settings, shape: Shape, qos: QoS) -> FlowPlan {
     FlowPlan {
         shape,
         qos,
@@ -145,7 +148,7 @@ pub fn flow(settings: &Settings, shape: Shape, qos: QoS) -> FlowPlan {
     }
 }
 
-pub fn pairs(settings: &Settings, qos: QoS) -> FlowPlan {
+pub(crate) fn pairs(settings: &Settings, qos: QoS) -> FlowPlan {
     flow(
         settings,
         Shape::Pairs {
@@ -155,7 +158,7 @@ pub fn pairs(settings: &Settings, qos: QoS) -> FlowPlan {
     )
 }
 
-pub fn paced(settings: &Settings) -> FlowPlan {
+pub(crate) fn paced(settings: &Settings) -> FlowPlan {
     FlowPlan {
         rate: Some(settings.rate),
         in_flight: 1000,
@@ -163,7 +166,7 @@ pub fn paced(settings: &Settings) -> FlowPlan {
     }
 }
 
-pub fn fan_out(settings: &Settings) -> FlowPlan {
+pub(crate) fn fan_out(settings: &Settings) -> FlowPlan {
     FlowPlan {
         until_received: true,
         ..flow(
@@ -178,7 +181,7 @@ pub fn fan_out(settings: &Settings) -> FlowPlan {
 }
 
 /// Each publisher has one message in flight.
-pub fn fan_in(settings: &Settings) -> FlowPlan {
+pub(crate) fn fan_in(settings: &Settings) -> FlowPlan {
     let shape = Shape::FanIn {
         publishers: settings.fan,
         subscribers: 1,
@@ -190,7 +193,7 @@ pub fn fan_in(settings: &Settings) -> FlowPlan {
     }
 }
 
-pub fn shared(settings: &Settings) -> FlowPlan {
+pub(crate) fn shared(settings: &Settings) -> FlowPlan {
     let shape = Shape::Shared {
         publishers: settings.shared_publishers,
         members: 10,
@@ -203,7 +206,7 @@ pub fn shared(settings: &Settings) -> FlowPlan {
 
 /// A PUBACK only says that the message is queued. Publishers wait for its delivery, or else the
 /// queues would grow and the CPU time would include messages that are not counted.
-pub fn persistent(plan: FlowPlan) -> FlowPlan {
+pub(crate) fn persistent(plan: FlowPlan) -> FlowPlan {
     FlowPlan {
         session_expiry_s: SESSION_S,
         until_received: true,
@@ -211,7 +214,7 @@ pub fn persistent(plan: FlowPlan) -> FlowPlan {
     }
 }
 
-pub fn retained(stage: &mut Stage<'_>) -> Result<Round, Failure> {
+pub(crate) fn retained(stage: &mut Stage<'_>) -> Result<Round, Failure> {
     let settings = stage.settings;
     let outcome = stage.run(Load::Retained(RetainedPlan {
         messages: settings.retained,
@@ -240,7 +243,7 @@ pub fn retained(stage: &mut Stage<'_>) -> Result<Round, Failure> {
     Ok(Round::checked(outcome, values))
 }
 
-pub fn fill(settings: &Settings) -> OfflinePlan {
+pub(crate) fn fill(settings: &Settings) -> OfflinePlan {
     OfflinePlan {
         sessions: settings.sessions,
         messages: settings.messages,
@@ -254,7 +257,7 @@ pub fn fill(settings: &Settings) -> OfflinePlan {
 }
 
 /// With few messages in flight, the broker's batches are small.
-pub fn fill_160(settings: &Settings) -> OfflinePlan {
+pub(crate) fn fill_160(settings: &Settings) -> OfflinePlan {
     OfflinePlan {
         publishers: 10,
         in_flight: 16,
@@ -262,7 +265,7 @@ pub fn fill_160(settings: &Settings) -> OfflinePlan {
     }
 }
 
-pub fn offline(stage: &mut Stage<'_>, plan: OfflinePlan) -> Result<Round, Failure> {
+pub(crate) fn offline(stage: &mut Stage<'_>, plan: OfflinePlan) -> Result<Round, Failure> {
     let outcome = stage.run(Load::Offline(plan))?;
     let queued = value(&outcome, "acknowledged");
     let values = vec![
@@ -284,6 +287,6 @@ pub fn offline(stage: &mut Stage<'_>, plan: OfflinePlan) -> Result<Round, Failur
     Ok(Round::checked(outcome, values))
 }
 
-pub fn value(outcome: &Outcome, key: &str) -> f64 {
+pub(crate) fn value(outcome: &Outcome, key: &str) -> f64 {
     outcome.figure(key).unwrap_or_default()
 }

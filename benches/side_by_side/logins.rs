@@ -5,17 +5,17 @@ use std::path::Path;
 
 use crate::Failure;
 
-pub const FILE: &str = "logins.csv";
+pub(crate) const FILE: &str = "logins.csv";
 const HEADER: &str = "username,password";
 
 /// Neither part has a character that needs quoting.
-pub struct Login {
+pub(crate) struct Login {
     pub name: String,
     pub password: String,
 }
 
 /// Writes the file with random passwords, for a broker that does not generate its own.
-pub fn generate(directory: &Path, count: usize) -> Result<Vec<Login>, Failure> {
+pub(crate) fn generate(directory: &Path, count: usize) -> Result<Vec<Login>, Failure> {
     let login = |number| Login {
         name: format!("u{number}"),
         password: format!("{:032x}", rand::random::<u128>()),
@@ -25,13 +25,13 @@ pub fn generate(directory: &Path, count: usize) -> Result<Vec<Login>, Failure> {
     Ok(logins)
 }
 
-pub fn write(file: &Path, logins: &[Login]) -> Result<(), Failure> {
+pub(crate) fn write(file: &Path, logins: &[Login]) -> Result<(), Failure> {
     let row = |login: &Login| format!("{},{}\n", login.name, login.password);
     let rows: String = logins.iter().map(row).collect();
     Ok(fs::write(file, format!("{HEADER}\n{rows}"))?)
 }
 
-pub fn read(directory: &Path) -> Result<Vec<Login>, Failure> {
+pub(crate) fn read(directory: &Path) -> Result<Vec<Login>, Failure> {
     let text = fs::read_to_string(directory.join(FILE))?;
     let mut rows = text.lines();
     if rows.next() != Some(HEADER) {

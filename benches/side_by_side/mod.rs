@@ -48,7 +48,7 @@ use crate::common::Failure;
 use crate::common::suite::Suite;
 
 /// It has a report of its own, with rounds and a column for each broker.
-pub const SUITE: Suite = Suite {
+pub(crate) const SUITE: Suite = Suite {
     run: |_| run(),
     ..Suite::new(
         "side-by-side",

@@ -30,7 +30,7 @@ const PEER_FRAMES: Figure = lower("peer frames", "per message");
 const PEER_SEGMENTS: Figure = lower("peer segments", "per message");
 const IDLE_WAKE_UPS: Figure = lower("wake-ups", "per second");
 
-pub fn play(stage: &Stage<'_>, devices: usize) -> Result<Round, Failure> {
+pub(crate) fn play(stage: &Stage<'_>, devices: usize) -> Result<Round, Failure> {
     let devices = pick(devices, devices / 20);
     let command = stage.load_command(troupemq_load::Scene::Flow(FlowPlan {
         rate: Some(devices as f64),
@@ -74,7 +74,7 @@ pub fn play(stage: &Stage<'_>, devices: usize) -> Result<Round, Failure> {
 }
 
 /// A cluster without clients.
-pub fn idle(stage: &Stage<'_>) -> Result<Round, Failure> {
+pub(crate) fn idle(stage: &Stage<'_>) -> Result<Round, Failure> {
     let trio = stage.trio().ok_or("the scene needs a cluster")?;
     thread::sleep(2 * stage.settings.settle);
     let before = Usage::read(trio)?;

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use super::part::Part;
 
-pub const FILE: &str = "RESULTS.md";
+pub(crate) const FILE: &str = "RESULTS.md";
 const HEAD: &str = "# Results of `make bench`
 
 Each section is from one run, so compare figures only within a section.
@@ -15,7 +15,7 @@ Each section is from one run, so compare figures only within a section.
 const SECTION: &str = "\n## ";
 
 /// Replaces the section of `part`, and keeps those of the other parts.
-pub fn update(directory: &Path, part: Part, body: &str) -> io::Result<()> {
+pub(crate) fn update(directory: &Path, part: Part, body: &str) -> io::Result<()> {
     let path = directory.join(FILE);
     let old = match fs::read_to_string(&path) {
         Err(error) if error.kind() == ErrorKind::NotFound => String::new(),

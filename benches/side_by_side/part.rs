@@ -3,7 +3,7 @@
 use super::broker::program::{BrokerProgram, Kind};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Part {
+pub(crate) enum Part {
     /// Three nodes of each broker that replicates.
     Clusters,
     /// One node, beside brokers that keep everything in memory.
@@ -15,9 +15,9 @@ pub enum Part {
 }
 
 impl Part {
-    pub const ALL: [Self; 4] = [Self::Clusters, Self::Defaults, Self::OneNode, Self::Alone];
+    pub(crate) const ALL: [Self; 4] = [Self::Clusters, Self::Defaults, Self::OneNode, Self::Alone];
 
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Clusters => "clusters",
             Self::OneNode => "one-node",
@@ -26,7 +26,7 @@ impl Part {
         }
     }
 
-    pub fn heading(self) -> &'static str {
+    pub(crate) fn heading(self) -> &'static str {
         match self {
             Self::Clusters => "Three nodes beside RabbitMQ and NATS",
             Self::OneNode => "One node beside FlashMQ and mosquitto",
@@ -35,7 +35,7 @@ impl Part {
         }
     }
 
-    pub fn includes(self, program: &BrokerProgram) -> bool {
+    pub(crate) fn includes(self, program: &BrokerProgram) -> bool {
         match program.kind {
             Kind::Troupemq => true,
             Kind::Rabbitmq | Kind::Nats => matches!(self, Self::Clusters | Self::Defaults),

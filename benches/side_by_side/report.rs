@@ -30,11 +30,11 @@ const DRAWN: &str = "connect";
 const READINGS: &str = "side_by_side.json";
 
 /// The file of readings, which all parts of a run share.
-pub fn create_readings() -> Result<File, Failure> {
+pub(crate) fn create_readings() -> Result<File, Failure> {
     Ok(File::create(bench_directory()?.join(READINGS))?)
 }
 
-pub struct Report<'a> {
+pub(crate) struct Report<'a> {
     part: Part,
     began: Instant,
     settings: &'a Settings,
@@ -57,7 +57,7 @@ pub struct Report<'a> {
 }
 
 impl<'a> Report<'a> {
-    pub fn new(
+    pub(crate) fn new(
         part: Part,
         settings: &'a Settings,
         programs: &'a [BrokerProgram],
@@ -113,7 +113,7 @@ impl<'a> Report<'a> {
         })
     }
 
-    pub fn announce(&self, scene: &Scene, program: &BrokerProgram, number: usize) {
+    pub(crate) fn announce(&self, scene: &Scene, program: &BrokerProgram, number: usize) {
         let seconds = self.began.elapsed().as_secs();
         eprintln!(
             "[{seconds} s] {} · round {number} of {} · {}",
@@ -121,7 +121,7 @@ impl<'a> Report<'a> {
         );
     }
 
-    pub fn add(
+    pub(crate) fn add(
         &mut self,
         scene: &'static Scene,
         program: &'a BrokerProgram,
@@ -175,7 +175,7 @@ impl<'a> Report<'a> {
 
     /// Prints and saves the results. Returns false if a round of TroupeMQ failed, or a count
     /// does not match its limit.
-    pub fn finish(mut self) -> Result<bool, Failure> {
+    pub(crate) fn finish(mut self) -> Result<bool, Failure> {
         for row in &self.results.rows {
             let best = row.best_peer();
             let line = json!({"kind": "summary", "scene": row.scene.name, "name": row.figure.name, "unit": row.figure.unit,

@@ -5,19 +5,19 @@ use super::figure::{Combine, Figure, Round};
 use super::scene::Scene;
 
 #[derive(Default)]
-pub struct Results<'a> {
+pub(crate) struct Results<'a> {
     pub rows: Vec<Row<'a>>,
 }
 
 /// One figure of one scene over all rounds of all brokers.
-pub struct Row<'a> {
+pub(crate) struct Row<'a> {
     pub scene: &'static Scene,
     pub figure: Figure,
     values: Vec<(&'a BrokerProgram, f64)>,
 }
 
 impl<'a> Results<'a> {
-    pub fn add(&mut self, scene: &'static Scene, program: &'a BrokerProgram, round: &Round) {
+    pub(crate) fn add(&mut self, scene: &'static Scene, program: &'a BrokerProgram, round: &Round) {
         for &(figure, value) in &round.values {
             if !round.faults.is_empty()
                 && !round.counts_with_faults
@@ -40,7 +40,7 @@ impl<'a> Results<'a> {
         }
     }
 
-    pub fn row(&self, scene: &str, figure: Figure) -> Option<&Row<'a>> {
+    pub(crate) fn row(&self, scene: &str, figure: Figure) -> Option<&Row<'a>> {
         self.rows
             .iter()
             .find(|row| row.scene.name == scene && row.figure == figure)
@@ -50,7 +50,7 @@ impl<'a> Results<'a> {
 impl<'a> Row<'a> {
     /// The median, the total, or the worst value of a failover. `None` for a broker without a round
     /// that counts.
-    pub fn of(&self, program: &BrokerProgram) -> Option<f64> {
+    pub(crate) fn of(&self, program: &BrokerProgram) -> Option<f64> {
         let mut values: Vec<f64> = self
             .values
             .iter()
@@ -79,7 +79,7 @@ impl<'a> Row<'a> {
         ))
     }
 
-    pub fn ours(&self) -> Option<f64> {
+    pub(crate) fn ours(&self) -> Option<f64> {
         self.of(self
             .values
             .iter()
@@ -87,11 +87,11 @@ impl<'a> Row<'a> {
             .0)
     }
 
-    pub fn base(&self) -> Option<f64> {
+    pub(crate) fn base(&self) -> Option<f64> {
         self.of(self.values.iter().find(|(program, _)| program.is_base)?.0)
     }
 
-    pub fn best_peer(&self) -> Option<(&'a BrokerProgram, f64)> {
+    pub(crate) fn best_peer(&self) -> Option<(&'a BrokerProgram, f64)> {
         let peers = self.values.iter().filter(|(program, _)| program.is_peer());
         let peers = peers.filter_map(|&(program, _)| Some((program, self.of(program)?)));
         match self.figure.combine {
@@ -103,11 +103,11 @@ impl<'a> Row<'a> {
     }
 
     /// TroupeMQ's value divided by the best peer's.
-    pub fn ratio(&self) -> Option<f64> {
+    pub(crate) fn ratio(&self) -> Option<f64> {
         ratio(self.ours(), self.best_peer().map(|(_, value)| value))
     }
 }
 
-pub fn ratio(ours: Option<f64>, other: Option<f64>) -> Option<f64> {
+pub(crate) fn ratio(ours: Option<f64>, other: Option<f64>) -> Option<f64> {
     Some(ours? / other.filter(|other| *other > 0.0)?)
 }

@@ -36,7 +36,7 @@ const BUSY_PAIRS: usize = 100;
 const BUSY_RATE: f64 = 600.0;
 const OPERATIONS_WITHIN: Duration = Duration::from_secs(60);
 
-pub fn play(stage: &Stage<'_>) -> Result<Round, Failure> {
+pub(crate) fn play(stage: &Stage<'_>) -> Result<Round, Failure> {
     let trio = stage.trio().ok_or("the scene needs a cluster")?;
     let links = trio.links.as_ref().ok_or("the scene needs delayed links")?;
     let [near, far, leader] = trio.nodes.as_slice() else {

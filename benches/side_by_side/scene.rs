@@ -24,7 +24,7 @@ use crate::common::slow_flush::SlowFlush;
 
 type Play = fn(&mut Stage<'_>) -> Result<Round, Failure>;
 
-pub struct Scene {
+pub(crate) struct Scene {
     pub name: &'static str,
     pub title: &'static str,
     nodes: usize,
@@ -318,17 +318,17 @@ const fn default_queue(scene: Scene) -> Scene {
 }
 
 impl Scene {
-    pub fn includes(&self, program: &BrokerProgram) -> bool {
+    pub(crate) fn includes(&self, program: &BrokerProgram) -> bool {
         self.has_peers || !program.is_peer()
     }
 
     /// The peers' clusters take longer to start than these scenes take to run.
-    pub fn shares_cluster(&self) -> bool {
+    pub(crate) fn shares_cluster(&self) -> bool {
         self.part == Part::Clusters && self.tls.is_none()
     }
 
     /// Starts the broker or cluster that the scene needs.
-    pub fn start<'a>(
+    pub(crate) fn start<'a>(
         &self,
         program: &BrokerProgram,
         settings: &'a Settings,
@@ -384,7 +384,7 @@ impl Scene {
         Ok(stage)
     }
 
-    pub fn play(&self, stage: &mut Stage<'_>, number: usize) -> Result<Round, Failure> {
+    pub(crate) fn play(&self, stage: &mut Stage<'_>, number: usize) -> Result<Round, Failure> {
         // The first server has the backend or the only subscriber, and is the one that fails.
         stage.first_node = number - 1;
         match self.part {
@@ -413,7 +413,7 @@ impl Scene {
 }
 
 /// The scenes to run in each part that has any. A baseline also runs in the part of its variants.
-pub fn select(parts: &[Part]) -> Result<Vec<(Part, Vec<&'static Scene>)>, Failure> {
+pub(crate) fn select(parts: &[Part]) -> Result<Vec<(Part, Vec<&'static Scene>)>, Failure> {
     let selection = Scenes::read(SCENES.iter().map(|scene| scene.name))?;
     let mut selected = Vec::new();
     for &part in parts {

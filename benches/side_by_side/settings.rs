@@ -51,7 +51,7 @@ use crate::common::environment::{self, Program, is_quick, pick, text};
 /// File descriptors that a broker needs in addition to its connections.
 const BROKER_FILES: usize = 800;
 
-pub struct Settings {
+pub(crate) struct Settings {
     pub quick: bool,
     pub only: Option<Kind>,
     pub parts: Vec<Part>,
@@ -100,7 +100,7 @@ pub struct Settings {
 }
 
 impl Settings {
-    pub fn read() -> Result<Self, Failure> {
+    pub(crate) fn read() -> Result<Self, Failure> {
         let quick = is_quick();
         let cores = std::thread::available_parallelism().map_or(2, usize::from);
         let settings = Self {
@@ -166,7 +166,7 @@ impl Settings {
     }
 
     /// NATS has no MQTT 5, so all clusters are compared with 3.1.1.
-    pub fn version_in(&self, part: Part) -> ProtocolVersion {
+    pub(crate) fn version_in(&self, part: Part) -> ProtocolVersion {
         if matches!(part, Part::Clusters | Part::Defaults) {
             ProtocolVersion::V3_1_1
         } else {
@@ -176,7 +176,7 @@ impl Settings {
 
     /// Whether the default scenes run at full size, so that the table may replace the one in the
     /// repository.
-    pub fn is_whole(&self) -> bool {
+    pub(crate) fn is_whole(&self) -> bool {
         let is_changed =
             |name: &str| name.starts_with("TROUPEMQ_BENCH_") && !KEEP_RUN_WHOLE.contains(&name);
         !self.quick

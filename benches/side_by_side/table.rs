@@ -10,7 +10,7 @@ use super::instructions;
 use super::results::{Results, Row, ratio};
 
 /// Every broker in each row of the summary. A value that is better than all others is bold.
-pub fn against_clusters(results: &Results<'_>, programs: &[BrokerProgram]) -> String {
+pub(crate) fn against_clusters(results: &Results<'_>, programs: &[BrokerProgram]) -> String {
     let line = |goal: &Goal| {
         let row = results.row(goal.scene, goal.figure)?;
         let combine = goal.figure.combine;
@@ -51,7 +51,7 @@ pub fn against_clusters(results: &Results<'_>, programs: &[BrokerProgram]) -> St
 }
 
 /// TroupeMQ and the best peer in each row of the summary.
-pub fn against_peers(results: &Results<'_>) -> String {
+pub(crate) fn against_peers(results: &Results<'_>) -> String {
     let line = |goal: &Goal| {
         let row = results
             .row(goal.scene, goal.figure)
@@ -70,7 +70,7 @@ pub fn against_peers(results: &Results<'_>) -> String {
     )
 }
 
-pub fn against_baseline(results: &Results<'_>) -> String {
+pub(crate) fn against_baseline(results: &Results<'_>) -> String {
     let line = |goal: &Goal| {
         let (ours, baseline) = with_baseline(results, goal)?;
         let figures = [ours, baseline].map(|value| with_unit(value, goal.figure));
@@ -95,7 +95,7 @@ pub fn against_baseline(results: &Results<'_>) -> String {
 }
 
 /// The ratios that have a target.
-pub fn targets(results: &Results<'_>) -> String {
+pub(crate) fn targets(results: &Results<'_>) -> String {
     let to_peers = AGAINST_PEERS
         .iter()
         .filter_map(|goal| Some((goal, results.row(goal.scene, goal.figure)?.ratio()?)));
@@ -140,7 +140,7 @@ fn with_baseline(results: &Results<'_>, goal: &Goal) -> Option<(Option<f64>, Opt
 }
 
 /// Every figure of the program under test and of `TROUPEMQ_BENCH_BASE`.
-pub fn against_other_build(results: &Results<'_>) -> String {
+pub(crate) fn against_other_build(results: &Results<'_>) -> String {
     let line = |row: &Row<'_>| {
         let figure = format!("{}, {}", row.figure.name, row.figure.unit);
         let ratio = ratio_cell(ratio(row.ours(), row.base()));
@@ -158,7 +158,7 @@ pub fn against_other_build(results: &Results<'_>) -> String {
     )
 }
 
-pub fn counts(checks: &[Check], with_verdicts: bool) -> String {
+pub(crate) fn counts(checks: &[Check], with_verdicts: bool) -> String {
     let line = |check: &Check| {
         let verdict = check
             .fault()
@@ -182,7 +182,7 @@ pub fn counts(checks: &[Check], with_verdicts: bool) -> String {
 }
 
 /// Every figure of every broker, except the counts that [`counts`] prints.
-pub fn all_figures(results: &Results<'_>, programs: &[BrokerProgram]) -> String {
+pub(crate) fn all_figures(results: &Results<'_>, programs: &[BrokerProgram]) -> String {
     let line = |row: &Row<'_>| {
         let names = [
             row.scene.title.to_owned(),

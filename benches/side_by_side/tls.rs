@@ -42,7 +42,7 @@ const RECOMMENDED: &str = "<security>
 static GENERATED: Mutex<Option<Vec<u8>>> = Mutex::new(None);
 
 #[derive(Clone, Copy)]
-pub enum Tls {
+pub(crate) enum Tls {
     /// An ECDSA key, and built-in users.
     Passwords,
     /// An RSA key, and TLS between the nodes, without which they share no ticket keys.
@@ -56,7 +56,7 @@ pub enum Tls {
 }
 
 impl Tls {
-    pub fn users(self, settings: &Settings) -> usize {
+    pub(crate) fn users(self, settings: &Settings) -> usize {
         match self {
             Self::Passwords => settings.tls_clients,
             Self::Tickets | Self::BetweenNodes => 0,
@@ -67,7 +67,7 @@ impl Tls {
     }
 
     /// Starts the nodes. The directory has their keys, and must outlive them.
-    pub fn start(
+    pub(crate) fn start(
         self,
         program: &Program,
         shape: Shape<'_>,
@@ -121,13 +121,13 @@ impl Tls {
     }
 }
 
-pub fn passwords(stage: &mut Stage<'_>, options: &[&str]) -> Result<Round, Failure> {
+pub(crate) fn passwords(stage: &mut Stage<'_>, options: &[&str]) -> Result<Round, Failure> {
     let files = stage.files.as_ref().ok_or("the scene needs users")?;
     let logins = format!("--logins={}", files.path().join(LOGINS).display());
     storm(stage, &[options, &[logins.as_str()]].concat())
 }
 
-pub fn tickets(stage: &mut Stage<'_>) -> Result<Round, Failure> {
+pub(crate) fn tickets(stage: &mut Stage<'_>) -> Result<Round, Failure> {
     storm(stage, &["--tls-resume", "--tls-other-server"])
 }
 

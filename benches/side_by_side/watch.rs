@@ -31,7 +31,7 @@ const IDLE_FOR: Duration = Duration::from_millis(300);
 const IDLE_CHECKS_MAX: usize = 30;
 
 /// The broker or cluster that a scene runs against.
-pub enum Subject {
+pub(crate) enum Subject {
     One(Broker),
     Three(Trio),
     Peers(PeerCluster),
@@ -64,7 +64,7 @@ struct Sample {
 }
 
 /// A running subject and the samples taken during one round.
-pub struct Stage<'a> {
+pub(crate) struct Stage<'a> {
     pub settings: &'a Settings,
     /// The threads of the load generator in [`Self::run`].
     pub load_threads: usize,
@@ -85,7 +85,7 @@ pub struct Stage<'a> {
 }
 
 impl<'a> Stage<'a> {
-    pub fn new(subject: Subject, version: ProtocolVersion, settings: &'a Settings) -> Self {
+    pub(crate) fn new(subject: Subject, version: ProtocolVersion, settings: &'a Settings) -> Self {
         Self {
             settings,
             load_threads: settings.load_threads,
@@ -101,14 +101,14 @@ impl<'a> Stage<'a> {
         }
     }
 
-    pub fn discard_samples(&mut self) {
+    pub(crate) fn discard_samples(&mut self) {
         self.samples.clear();
         self.idle_cores.clear();
     }
 
     /// Discards the samples and waits until the subject is idle, so that the next scene is not
     /// charged for earlier work.
-    pub fn reset(&mut self) -> Result<(), Failure> {
+    pub(crate) fn reset(&mut self) -> Result<(), Failure> {
         self.discard_samples();
         for _ in 0..IDLE_CHECKS_MAX {
             if self.cores_during(IDLE_FOR)?.iter().sum::<f64>() < IDLE_CORES {
@@ -121,7 +121,7 @@ impl<'a> Stage<'a> {
 
     /// Measures the cores that the subject uses without a load, and returns their sum. From then on,
     /// [`Self::cpu_us`] leaves them out.
-    pub fn exclude_idle_cpu(&mut self) -> Result<f64, Failure> {
+    pub(crate) fn exclude_idle_cpu(&mut self) -> Result<f64, Failure> {
         self.reset()?;
         self.idle_cores = self.cores_during(self.settings.settle)?;
         Ok(self.idle_cores.iter().sum())
@@ -143,7 +143,7 @@ impl<'a> Stage<'a> {
     }
 
     /// The process of each node, in the order of the servers.
-    pub fn pids(&self) -> Vec<u32> {
+    pub(crate) fn pids(&self) -> Vec<u32> {
         self.in_server_order(self.subject.pids())
     }
 
@@ -154,7 +154,7 @@ impl<'a> Stage<'a> {
     }
 
     /// Saves the logs if the subject is a peer's cluster.
-    pub fn keep_peer_logs(&self) -> Result<(), Failure> {
+    pub(crate) fn keep_peer_logs(&self) -> Result<(), Failure> {
         if let Subject::Peers(peers) = &self.subject {
             eprintln!(
                 "    the nodes' logs are in {}",
@@ -164,7 +164,7 @@ impl<'a> Stage<'a> {
         Ok(())
     }
 
-    pub fn target(&self) -> TargetPlan {
+    pub(crate) fn target(&self) -> TargetPlan {
         TargetPlan {
             servers: self.in_server_order(self.subject.servers()),
             version: self.version,
@@ -175,7 +175,7 @@ impl<'a> Stage<'a> {
     }
 
     /// `None` if the subject is a cluster.
-    pub fn broker(&self) -> Option<&Broker> {
+    pub(crate) fn broker(&self) -> Option<&Broker> {
         match &self.subject {
             Subject::One(broker) => Some(broker),
             Subject::Three(_) | Subject::Peers(_) => None,
@@ -183,11 +183,11 @@ impl<'a> Stage<'a> {
     }
 
     /// Runs a scene of the load generator, with a sample at each of its marks.
-    pub fn run(&mut self, scene: troupemq_load::Scene) -> Result<Outcome, Failure> {
+    pub(crate) fn run(&mut self, scene: troupemq_load::Scene) -> Result<Outcome, Failure> {
         generator::run(self.load_command(scene), self)
     }
 
-    pub fn load_command(&self, scene: troupemq_load::Scene) -> Command {
+    pub(crate) fn load_command(&self, scene: troupemq_load::Scene) -> Command {
         let common = Common {
             threads: self.load_threads,
             handshakes: self.settings.handshakes,
@@ -206,7 +206,7 @@ impl<'a> Stage<'a> {
         command
     }
 
-    pub fn trio(&self) -> Option<&Trio> {
+    pub(crate) fn trio(&self) -> Option<&Trio> {
         match &self.subject {
             Subject::One(_) | Subject::Peers(_) => None,
             Subject::Three(trio) => Some(trio),
@@ -215,7 +215,7 @@ impl<'a> Stage<'a> {
 
     /// Takes a sample. After a storm, fill or drain it pauses first, so that the sample includes
     /// work that the broker defers until after its acknowledgements.
-    pub fn sample(&mut self, mark: Mark) -> Result<(), Failure> {
+    pub(crate) fn sample(&mut self, mark: Mark) -> Result<(), Failure> {
         match mark {
             Mark::Ready => thread::sleep(BEFORE_LOAD),
             Mark::Held | Mark::Filled | Mark::Drained => thread::sleep(self.settings.settle),
@@ -237,7 +237,7 @@ impl<'a> Stage<'a> {
     }
 
     /// CPU time in microseconds between two marks. NaN if the round did not reach them.
-    pub fn cpu_us(&self, from: Mark, to: Mark) -> f64 {
+    pub(crate) fn cpu_us(&self, from: Mark, to: Mark) -> f64 {
         self.each_cpu_us(from, to)
             .into_iter()
             .reduce(|sum, us| sum + us)
@@ -245,7 +245,7 @@ impl<'a> Stage<'a> {
     }
 
     /// Like [`Self::cpu_us`], for the node that used the most. `None` without a cluster.
-    pub fn busiest_cpu_us(&self, from: Mark, to: Mark) -> Option<f64> {
+    pub(crate) fn busiest_cpu_us(&self, from: Mark, to: Mark) -> Option<f64> {
         let each = self.each_cpu_us(from, to);
         if each.len() > 1 {
             each.into_iter().reduce(f64::max)
@@ -274,7 +274,7 @@ impl<'a> Stage<'a> {
     /// The number of entries in the Raft logs of all shards. `None` without a cluster, or if the
     /// node does not respond. The request costs CPU time, so it must not be made between two
     /// samples.
-    pub fn raft_entries(&self) -> Option<f64> {
+    pub(crate) fn raft_entries(&self) -> Option<f64> {
         let trio = self.trio()?;
         let samples = trio.nodes.first()?.samples();
         (0..trio.shards)
@@ -289,7 +289,7 @@ impl<'a> Stage<'a> {
     }
 
     /// The growth of user memory between two marks. NaN if the round did not reach them.
-    pub fn grown_bytes(&self, from: Mark, to: Mark) -> f64 {
+    pub(crate) fn grown_bytes(&self, from: Mark, to: Mark) -> f64 {
         self.between(from, to).map_or(f64::NAN, |(from, to)| {
             to.bytes.saturating_sub(from.bytes) as f64
         })

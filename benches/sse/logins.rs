@@ -24,10 +24,10 @@ const ROUNDS: usize = 5;
 const THREADS: usize = 4;
 /// Logins that each thread has in progress.
 const BATCH: usize = 25;
-pub const PASSWORD: &str = "secret";
+pub(crate) const PASSWORD: &str = "secret";
 const ANSWER: &str = r#"{"result":"allow","permissions":[{"topic":"dev/${{clientid}}/#"}]}"#;
 
-pub fn run(program: &Program, count: usize, report: &mut Report) -> Result<(), Failure> {
+pub(crate) fn run(program: &Program, count: usize, report: &mut Report) -> Result<(), Failure> {
     let folder = rbac_folder(count, PASSWORD, "PLAIN")?;
     let users = (0..count).collect::<Vec<_>>();
     let start = |inside: String| {
@@ -87,7 +87,9 @@ pub fn run(program: &Program, count: usize, report: &mut Report) -> Result<(), F
 }
 
 /// Alternates between two measurements, and returns the median of each.
-pub fn medians(measures: [&dyn Fn() -> Result<f64, Failure>; 2]) -> Result<[f64; 2], Failure> {
+pub(crate) fn medians(
+    measures: [&dyn Fn() -> Result<f64, Failure>; 2],
+) -> Result<[f64; 2], Failure> {
     let mut values = [Vec::new(), Vec::new()];
     for _ in 0..ROUNDS {
         for (values, measure) in values.iter_mut().zip(measures) {
@@ -98,7 +100,11 @@ pub fn medians(measures: [&dyn Fn() -> Result<f64, Failure>; 2]) -> Result<[f64;
 }
 
 /// `kind` is the `password-type` of `secret`.
-pub fn rbac_folder(users: usize, secret: &str, kind: &str) -> Result<tempfile::TempDir, Failure> {
+pub(crate) fn rbac_folder(
+    users: usize,
+    secret: &str,
+    kind: &str,
+) -> Result<tempfile::TempDir, Failure> {
     let folder = tempfile::tempdir()?;
     let mut xml = String::from("<file-rbac><users>");
     for number in 0..users {
@@ -144,7 +150,7 @@ fn serve(stream: TcpStream) -> io::Result<()> {
 }
 
 /// Connects and disconnects each of the users.
-pub fn rate(server: SocketAddr, users: &[usize]) -> Result<f64, Failure> {
+pub(crate) fn rate(server: SocketAddr, users: &[usize]) -> Result<f64, Failure> {
     let began = Instant::now();
     let count = users.len();
     thread::scope(|scope| {

@@ -13,7 +13,7 @@ use crate::common::environment::{Program, pick};
 use crate::common::nodes::{Shape, Trio};
 use crate::common::suite::{Scene, Suite};
 
-pub const SUITE: Suite = Suite {
+pub(crate) const SUITE: Suite = Suite {
     scenes: &[
         Scene::new("streams", "memory per open stream", |run| {
             streams::run(run.program, pick(10_000, 1_000), run.report)

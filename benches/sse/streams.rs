@@ -18,7 +18,7 @@ const EVENTS: usize = 10;
 /// Streams that are opened before their responses are read.
 const BATCH: usize = 100;
 
-pub fn run(program: &Program, count: usize, report: &mut Report) -> Result<(), Failure> {
+pub(crate) fn run(program: &Program, count: usize, report: &mut Report) -> Result<(), Failure> {
     for (what, filters) in [("one filter", 1), ("a filter each", count)] {
         let port = free_address()?.port();
         let node = super::start(

@@ -24,7 +24,7 @@ const FILE_ITERATIONS: u32 = 10_000;
 const CHEAP_ITERATIONS: u32 = 100;
 
 /// `count` is the number of logins in a round.
-pub fn run(program: &Program, count: usize, report: &mut Report) -> Result<(), Failure> {
+pub(crate) fn run(program: &Program, count: usize, report: &mut Report) -> Result<(), Failure> {
     growth(program, count, report)?;
     storm(program, count, report)
 }

@@ -32,7 +32,7 @@ struct Queues {
     fan_out: bool,
 }
 
-pub const SUITE: Suite = Suite {
+pub(crate) const SUITE: Suite = Suite {
     scenes: &[
         Scene::new("many", "1,000 sessions with 1,000 messages each", |run| {
             fill_and_drain(run.program, "many", 1000, 1000, false)

@@ -12,13 +12,13 @@ use crate::common::proc;
 const READY_WITHIN: Duration = Duration::from_secs(120);
 const QUEUE_MAX: usize = 1_000_000;
 
-pub struct Node {
+pub(crate) struct Node {
     pub address: SocketAddr,
     alone: Trio,
 }
 
 impl Node {
-    pub fn start(program: &Program) -> Self {
+    pub(crate) fn start(program: &Program) -> Self {
         let alone = Trio::start_as(
             program,
             &Shape {
@@ -33,13 +33,13 @@ impl Node {
         Self { address, alone }
     }
 
-    pub fn kill(&mut self) {
+    pub(crate) fn kill(&mut self) {
         self.alone.nodes[0].kill();
         self.alone.nodes[0].reap();
     }
 
     /// Restarts the node and waits until it accepts a client.
-    pub fn start_again(&mut self) {
+    pub(crate) fn start_again(&mut self) {
         self.alone.nodes[0].launch().expect("the program starts");
         let began = Instant::now();
         while !Client::is_served(self.address) {
@@ -53,12 +53,12 @@ impl Node {
     }
 
     /// Bytes of resident memory.
-    pub fn resident(&self) -> u64 {
+    pub(crate) fn resident(&self) -> u64 {
         self.status("VmRSS:")
     }
 
     /// Peak resident memory since the start.
-    pub fn peak(&self) -> u64 {
+    pub(crate) fn peak(&self) -> u64 {
         self.status("VmHWM:")
     }
 

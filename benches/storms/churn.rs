@@ -39,7 +39,7 @@ const GROWN_MAX_BYTES: f64 = 6.0 * 1024.0 * 1024.0;
 const BLOCKS: usize = 20;
 const VISIT_WITHIN: Duration = Duration::from_secs(30);
 
-pub fn run(settings: &Settings, report: &mut Report) -> Result<(), Failure> {
+pub(crate) fn run(settings: &Settings, report: &mut Report) -> Result<(), Failure> {
     let trio = Trio::start_as(
         &settings.program,
         &Shape {

@@ -16,7 +16,7 @@ use crate::Failure;
 
 const WILLS: &str = "storm/will/";
 /// The server disconnects a device after 1.5 times this interval.
-pub const KEEP_ALIVE_S: u16 = 4;
+pub(crate) const KEEP_ALIVE_S: u16 = 4;
 const PING: Duration = Duration::from_secs(2);
 const POLL: Duration = Duration::from_millis(20);
 /// A device counts its connection as lost after this long without a response.
@@ -24,7 +24,7 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 
 /// What the devices saw.
 #[derive(Default)]
-pub struct Seen {
+pub(crate) struct Seen {
     pub lost: Cell<usize>,
     /// Wills that the watcher got.
     pub wills: Cell<usize>,
@@ -35,7 +35,7 @@ pub struct Seen {
 
 impl Seen {
     /// Tells the devices to disconnect normally.
-    pub fn end(&self) {
+    pub(crate) fn end(&self) {
         self.over.set(true);
     }
 }
@@ -88,7 +88,7 @@ async fn open(server: SocketAddr, connect: &[u8]) -> Result<TcpStream, Failure> 
 
 /// A control: closes one device without DISCONNECT and returns whether the watcher gets its will.
 /// Without it, a count of zero wills would prove nothing.
-pub async fn shows_wills(server: SocketAddr, seen: &Seen) -> Result<bool, Failure> {
+pub(crate) async fn shows_wills(server: SocketAddr, seen: &Seen) -> Result<bool, Failure> {
     let before = seen.wills.get();
     drop(
         open(
@@ -105,7 +105,7 @@ pub async fn shows_wills(server: SocketAddr, seen: &Seen) -> Result<bool, Failur
 }
 
 /// Connects all devices and keeps them running until `Seen::end`.
-pub async fn start(
+pub(crate) async fn start(
     server: SocketAddr,
     devices: usize,
     seen: &Rc<Seen>,

@@ -80,7 +80,7 @@ impl Kind {
     }
 }
 
-pub fn run(settings: &Settings, report: &mut Report) -> Result<(), Failure> {
+pub(crate) fn run(settings: &Settings, report: &mut Report) -> Result<(), Failure> {
     connections(settings)?.report(settings, report);
     cluster_connections(settings)?.report(settings, report);
     for (what, wild) in [

@@ -15,10 +15,10 @@ use crate::common::proc;
 
 /// Missing messages count as lost after this long without progress.
 const DRAIN: Duration = Duration::from_secs(10);
-pub const PAYLOAD_BYTES: usize = 64;
+pub(crate) const PAYLOAD_BYTES: usize = 64;
 
 /// Samples the node's resource use between two marks of the load.
-pub struct Watch<'a> {
+pub(crate) struct Watch<'a> {
     trio: &'a Trio,
     from: Mark,
     to: Mark,
@@ -30,7 +30,7 @@ pub struct Watch<'a> {
 }
 
 impl<'a> Watch<'a> {
-    pub fn new(trio: &'a Trio, from: Mark, to: Mark, full: Mark) -> Self {
+    pub(crate) fn new(trio: &'a Trio, from: Mark, to: Mark, full: Mark) -> Self {
         Self {
             trio,
             from,
@@ -43,7 +43,7 @@ impl<'a> Watch<'a> {
     }
 
     /// CPU seconds of the node between the marks.
-    pub fn cpu_s(&self) -> f64 {
+    pub(crate) fn cpu_s(&self) -> f64 {
         self.after.saturating_sub(self.before).as_secs_f64()
     }
 }
@@ -64,14 +64,14 @@ impl Observer for Watch<'_> {
 }
 
 /// User memory of the node.
-pub fn user_bytes(trio: &Trio) -> u64 {
+pub(crate) fn user_bytes(trio: &Trio) -> u64 {
     trio.nodes
         .iter()
         .filter_map(|node| proc::user_bytes(node.pid()?).ok())
         .sum()
 }
 
-pub fn target(server: SocketAddr) -> TargetPlan {
+pub(crate) fn target(server: SocketAddr) -> TargetPlan {
     let sources = (1..=8)
         .map(|last| IpAddr::from([127, 0, 0, last]))
         .collect();
@@ -82,7 +82,7 @@ pub fn target(server: SocketAddr) -> TargetPlan {
     }
 }
 
-pub fn over_tls(server: SocketAddr, resume: bool) -> TargetPlan {
+pub(crate) fn over_tls(server: SocketAddr, resume: bool) -> TargetPlan {
     let tls = TlsPlan {
         ca_file: None,
         insecure: true,
@@ -96,7 +96,7 @@ pub fn over_tls(server: SocketAddr, resume: bool) -> TargetPlan {
     }
 }
 
-pub fn connects(clients: usize, pace: ConnectPace, hold: Duration) -> ConnectPlan {
+pub(crate) fn connects(clients: usize, pace: ConnectPace, hold: Duration) -> ConnectPlan {
     ConnectPlan {
         clients,
         pace,
@@ -108,7 +108,12 @@ pub fn connects(clients: usize, pace: ConnectPace, hold: Duration) -> ConnectPla
     }
 }
 
-pub fn pairs(pairs: usize, rate: Option<f64>, warm_up: Duration, duration: Duration) -> FlowPlan {
+pub(crate) fn pairs(
+    pairs: usize,
+    rate: Option<f64>,
+    warm_up: Duration,
+    duration: Duration,
+) -> FlowPlan {
     FlowPlan {
         shape: Shape::Pairs { pairs },
         qos: QoS::AtLeastOnce,
@@ -125,7 +130,7 @@ pub fn pairs(pairs: usize, rate: Option<f64>, warm_up: Duration, duration: Durat
     }
 }
 
-pub fn offline(sessions: usize, messages: usize) -> OfflinePlan {
+pub(crate) fn offline(sessions: usize, messages: usize) -> OfflinePlan {
     OfflinePlan {
         sessions,
         messages,
@@ -139,7 +144,7 @@ pub fn offline(sessions: usize, messages: usize) -> OfflinePlan {
 }
 
 /// Runs the scene. Any fault is an error.
-pub fn play(
+pub(crate) fn play(
     target: TargetPlan,
     scene: Scene,
     observer: &mut dyn Observer,
@@ -158,6 +163,6 @@ pub fn play(
     Ok(outcome)
 }
 
-pub fn figure(outcome: &Outcome, key: &str) -> f64 {
+pub(crate) fn figure(outcome: &Outcome, key: &str) -> f64 {
     outcome.figure(key).unwrap_or_default()
 }

@@ -12,7 +12,7 @@ mod tls;
 use self::settings::Settings;
 use crate::common::suite::{Scene, Suite};
 
-pub const SUITE: Suite = Suite {
+pub(crate) const SUITE: Suite = Suite {
     scenes: &[
         Scene::new(
             "overload",

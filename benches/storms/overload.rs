@@ -34,7 +34,7 @@ const LONGER: f64 = 0.25;
 /// The most user memory allowed per storm client, in KiB, for its connection and its handshake.
 const KIB_EACH: f64 = 8.0;
 
-pub fn run(settings: &Settings, report: &mut Report) -> Result<(), Failure> {
+pub(crate) fn run(settings: &Settings, report: &mut Report) -> Result<(), Failure> {
     let Settings { limit, storm, .. } = *settings;
     let protection = format!(
         "<connect-overload-protection><connect-rate>{limit}</connect-rate><connect-burst-size>{limit}</connect-burst-size>\

@@ -13,7 +13,7 @@ use std::time::Duration;
 use crate::common::Failure;
 use crate::common::environment::{self, Program, number, pick};
 
-pub struct Settings {
+pub(crate) struct Settings {
     pub quick: bool,
     pub program: Program,
     pub base: Option<Program>,
@@ -36,7 +36,7 @@ pub struct Settings {
 }
 
 impl Settings {
-    pub fn read() -> Result<Self, Failure> {
+    pub(crate) fn read() -> Result<Self, Failure> {
         let settings = Self {
             quick: environment::is_quick(),
             program: Program::under_test()?,

@@ -18,7 +18,7 @@ const SETTLE: Duration = Duration::from_secs(3);
 const RESUMED_MIN: f64 = 0.99;
 const KIB_EACH: f64 = 15.0;
 
-pub fn run(settings: &Settings, report: &mut Report) -> Result<(), Failure> {
+pub(crate) fn run(settings: &Settings, report: &mut Report) -> Result<(), Failure> {
     let directory = TempDir::new()?;
     let keystore = keystore::ecdsa(directory.path())?;
     let shape = Shape {

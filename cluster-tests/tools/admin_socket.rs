@@ -23,7 +23,7 @@ fn a_node_that_has_never_been_ready_answers() {
     assert_eq!(status["ready"], false);
     for (arguments, code, text) in [
         (&["cluster", "status"][..], 1, "ready    no"),
-        (&["cluster", "drain"], 1, "reaches no majority"),
+        (&["cluster", "accept-loss", "--yes"], 1, "nothing was done"),
         (&["queues"], 0, "all queues are empty"),
         (&["ban", "list"], 0, "no bans"),
     ] {

@@ -10,12 +10,12 @@ use crate::Failure;
 const OUTPUT: &str = "callgrind.out";
 
 /// A trait method of a type. It must be called through a trait object, so that it is not inlined.
-pub struct Method {
+pub(crate) struct Method {
     pub of_type: &'static str,
     pub name: &'static str,
 }
 
-pub fn is_installed() -> bool {
+pub(crate) fn is_installed() -> bool {
     Command::new("valgrind")
         .arg("--version")
         .output()
@@ -23,7 +23,7 @@ pub fn is_installed() -> bool {
 }
 
 /// The command that runs `program`, with callgrind's files in `directory`.
-pub fn command(program: &Path, directory: &Path) -> Command {
+pub(crate) fn command(program: &Path, directory: &Path) -> Command {
     let mut command = Command::new("valgrind");
     command
         .args([
@@ -50,18 +50,18 @@ fn vgdb_prefix(directory: &Path) -> String {
 }
 
 /// The counters of a process that [`command`] started.
-pub struct Counters<'a> {
+pub(crate) struct Counters<'a> {
     pub pid: u32,
     pub directory: &'a Path,
 }
 
 impl Counters<'_> {
-    pub fn reset(&self) -> Result<(), Failure> {
+    pub(crate) fn reset(&self) -> Result<(), Failure> {
         self.send("zero")
     }
 
     /// The counts since the last reset.
-    pub fn take(&self) -> Result<Profile, Failure> {
+    pub(crate) fn take(&self) -> Result<Profile, Failure> {
         self.send("dump")?;
         let prefix = format!("{OUTPUT}.");
         let mut threads = Vec::new();
@@ -97,13 +97,13 @@ impl Counters<'_> {
 }
 
 /// One dump, in callgrind's format without compression.
-pub struct Profile {
+pub(crate) struct Profile {
     threads: Vec<String>,
 }
 
 impl Profile {
     /// The instructions of the method and of all that it calls. Fails if it did not run.
-    pub fn inclusive(&self, method: &Method) -> Result<f64, Failure> {
+    pub(crate) fn inclusive(&self, method: &Method) -> Result<f64, Failure> {
         let of_type = format!("::{} as ", method.of_type);
         let name = format!(">::{}", method.name);
         let mut is_inside = false;

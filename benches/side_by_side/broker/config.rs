@@ -4,7 +4,7 @@
 use super::program::Kind;
 use crate::side_by_side::part::Part;
 
-pub fn file_name(kind: Kind) -> &'static str {
+pub(crate) fn file_name(kind: Kind) -> &'static str {
     if kind == Kind::Troupemq {
         "config.xml"
     } else {
@@ -13,7 +13,7 @@ pub fn file_name(kind: Kind) -> &'static str {
 }
 
 /// The configuration and its guarantee, as the report describes them.
-pub fn summary(kind: Kind, part: Part) -> &'static str {
+pub(crate) fn summary(kind: Kind, part: Part) -> &'static str {
     match kind {
         Kind::Troupemq if part == Part::Defaults => {
             "default settings with all four add-on topics enabled. Only the backlog has a larger queue. It acknowledges a \
@@ -37,12 +37,12 @@ pub fn summary(kind: Kind, part: Part) -> &'static str {
 }
 
 /// A queue size of TroupeMQ that no scene reaches.
-pub const LARGE_QUEUE: usize = 1_000_000;
+pub(crate) const LARGE_QUEUE: usize = 1_000_000;
 /// TroupeMQ's default queue size.
-pub const DEFAULT_QUEUE: usize = 1_000;
+pub(crate) const DEFAULT_QUEUE: usize = 1_000;
 
 /// All four add-on topics.
-pub const ADDONS: &str = "    <mqtt-addons>
+pub(crate) const ADDONS: &str = "    <mqtt-addons>
         <expired-messages-topic><enabled>true</enabled></expired-messages-topic>
         <dropped-messages-topic><enabled>true</enabled></dropped-messages-topic>
         <dead-messages-topic><enabled>true</enabled></dead-messages-topic>
@@ -52,7 +52,7 @@ pub const ADDONS: &str = "    <mqtt-addons>
 
 /// The configuration of an optional feature of TroupeMQ.
 #[derive(Default)]
-pub struct Feature<'a> {
+pub(crate) struct Feature<'a> {
     /// Elements inside the listener.
     pub listener: &'a str,
     /// Top-level elements.
@@ -60,7 +60,7 @@ pub struct Feature<'a> {
 }
 
 /// The built-in default configuration with other ports, and without the unused WebSocket listener.
-pub fn troupemq(
+pub(crate) fn troupemq(
     port: u16,
     http_port: u16,
     queue_max: usize,
@@ -89,7 +89,7 @@ pub fn troupemq(
 
 /// `user root` stops a mosquitto started by root from switching to a user that cannot read its
 /// directory. It has no effect for other users.
-pub fn mosquitto(port: u16) -> String {
+pub(crate) fn mosquitto(port: u16) -> String {
     format!(
         "listener {port} 127.0.0.1
 user root
@@ -106,7 +106,7 @@ log_type error
 
 /// 65,535 pending messages is the highest limit that FlashMQ accepts. It sets its own limit of open
 /// files, so it is given the one that the other brokers inherit.
-pub fn flashmq(port: u16, open_files: usize) -> String {
+pub(crate) fn flashmq(port: u16, open_files: usize) -> String {
     let open_files = open_files.min(1_000_000);
     format!(
         "allow_anonymous true

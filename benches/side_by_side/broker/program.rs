@@ -15,7 +15,7 @@ const SERVER_DIRECTORIES: [&str; 2] = ["/usr/sbin", "/usr/lib/rabbitmq/bin"];
 const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
+pub(crate) enum Kind {
     Troupemq,
     Mosquitto,
     Flashmq,
@@ -24,7 +24,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    pub const ALL: [Self; 5] = [
+    pub(crate) const ALL: [Self; 5] = [
         Self::Troupemq,
         Self::Mosquitto,
         Self::Flashmq,
@@ -32,7 +32,7 @@ impl Kind {
         Self::Nats,
     ];
 
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Troupemq => "TroupeMQ",
             Self::Mosquitto => "mosquitto",
@@ -45,7 +45,7 @@ impl Kind {
 
 /// The program of one broker in the comparison.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct BrokerProgram {
+pub(crate) struct BrokerProgram {
     pub kind: Kind,
     /// Name and version, unique within a run.
     pub label: String,
@@ -56,7 +56,7 @@ pub struct BrokerProgram {
 
 impl BrokerProgram {
     /// TroupeMQ and its base, then the peers. `only` selects one kind.
-    pub fn find_all(only: Option<Kind>) -> Result<Vec<Self>, Failure> {
+    pub(crate) fn find_all(only: Option<Kind>) -> Result<Vec<Self>, Failure> {
         let mut programs = Vec::new();
         if only.is_none_or(|kind| kind == Kind::Troupemq) {
             programs.push(Self::troupemq(Program::under_test()?.path)?);
@@ -90,11 +90,11 @@ impl BrokerProgram {
         Ok(programs)
     }
 
-    pub fn is_peer(&self) -> bool {
+    pub(crate) fn is_peer(&self) -> bool {
         self.kind != Kind::Troupemq
     }
 
-    pub fn is_under_test(&self) -> bool {
+    pub(crate) fn is_under_test(&self) -> bool {
         !self.is_peer() && !self.is_base
     }
 

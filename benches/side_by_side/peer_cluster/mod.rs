@@ -1,6 +1,6 @@
 //! Runs three nodes of RabbitMQ or NATS on free loopback ports, and kills them on drop.
 
-pub mod rabbitmq;
+pub(crate) mod rabbitmq;
 
 use std::fs::{self, File};
 use std::net::SocketAddr;
@@ -26,7 +26,7 @@ const READY_WITHIN: Duration = Duration::from_secs(90);
 
 /// The fields are dropped in this order. A RabbitMQ node that outlived its epmd would start
 /// another.
-pub struct PeerCluster {
+pub(crate) struct PeerCluster {
     pub mqtt: Vec<SocketAddr>,
     pub nodes: Vec<Process>,
     epmd: Option<Epmd>,
@@ -45,14 +45,14 @@ struct NodePlan<'a> {
 }
 
 /// The key and the users of a cluster whose clients need TLS and a login.
-pub struct Security {
+pub(crate) struct Security {
     pub files: TempDir,
     keystore: PathBuf,
     logins: Vec<Login>,
 }
 
 impl Security {
-    pub fn create(users: usize) -> Result<Self, Failure> {
+    pub(crate) fn create(users: usize) -> Result<Self, Failure> {
         let files = TempDir::new()?;
         Ok(Self {
             keystore: keystore::ecdsa(files.path())?,
@@ -81,7 +81,7 @@ impl Security {
 
 impl PeerCluster {
     /// Starts the nodes, and waits until each accepts an MQTT client.
-    pub fn start(
+    pub(crate) fn start(
         program: &BrokerProgram,
         slow_flush: Option<&SlowFlush>,
         security: Option<&Security>,
@@ -141,7 +141,7 @@ impl PeerCluster {
     }
 
     /// Copies the nodes' logs to a directory that outlives the cluster, and returns it.
-    pub fn keep_logs(&self) -> Result<PathBuf, Failure> {
+    pub(crate) fn keep_logs(&self) -> Result<PathBuf, Failure> {
         let kept = self.directory.path().with_extension("logs");
         fs::create_dir_all(&kept)?;
         for index in 0..NODES {

@@ -19,13 +19,13 @@ use crate::common::nodes::free_address;
 use crate::common::process::Process;
 use crate::common::slow_flush;
 
-pub const SERVER: &str = "rabbitmq-server";
+pub(crate) const SERVER: &str = "rabbitmq-server";
 const MAJOR_VERSION_MIN: u32 = 4;
 const EPMD_READY_WITHIN: Duration = Duration::from_secs(10);
 
 /// Reads the version from the name of the server's Erlang application, because
 /// `rabbitmqctl version` leaves an epmd running.
-pub fn version(program: &Path) -> Result<String, Failure> {
+pub(crate) fn version(program: &Path) -> Result<String, Failure> {
     let plugins = installation(program)?.join("plugins");
     let entries =
         fs::read_dir(&plugins).map_err(|error| format!("{}: {error}", plugins.display()))?;

@@ -41,9 +41,10 @@ fn both_versions(ports: [u16; 2], truststore: &str) -> String {
 }
 
 fn client_tls(site: &Site, truststore: &str) -> ClientTls {
-    let mut tls = ClientTls::default();
-    tls.truststore = Some(StoreSettings::at(site.path(truststore)));
-    tls
+    ClientTls {
+        truststore: Some(StoreSettings::at(site.path(truststore))),
+        ..ClientTls::default()
+    }
 }
 
 #[test]

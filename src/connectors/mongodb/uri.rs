@@ -199,9 +199,11 @@ pub(super) fn tls_files(uri: &str) -> Option<ClientTls> {
     let Some(Tls::Enabled(options)) = connection_string(uri).ok()?.tls else {
         return None;
     };
-    let mut files = ClientTls::default();
-    files.keystore = options.cert_key_file_path.map(StoreSettings::at);
-    files.truststore = options.ca_file_path.map(StoreSettings::at);
+    let files = ClientTls {
+        keystore: options.cert_key_file_path.map(StoreSettings::at),
+        truststore: options.ca_file_path.map(StoreSettings::at),
+        ..ClientTls::default()
+    };
     Some(files)
 }
 

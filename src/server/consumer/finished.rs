@@ -98,8 +98,9 @@ mod tests {
                 panic!("no acknowledgement")
             };
             format!(
-                "{} {:?}",
+                "{} {} {:?}",
                 command.name,
+                command.drop_detail.unwrap(),
                 steps
                     .iter()
                     .map(|(position, _)| position)
@@ -108,7 +109,7 @@ mod tests {
         });
         assert_eq!(
             shown.collect::<Vec<_>>(),
-            ["sink\0a [1, 2, 3]", "sink\0b [4, 5]"]
+            ["sink a [1, 2, 3]", "sink b [4, 5]"]
         );
     }
 

@@ -31,8 +31,10 @@ pub fn mosquitto(data: &[u8]) {
 
 /// Each line gives a new user or a warning.
 fn check_passwords(file: &Path, numbers: &[u32]) {
-    let mut policy = Policy::default();
-    policy.password_file = Some(file.to_owned());
+    let policy = Policy {
+        password_file: Some(file.to_owned()),
+        ..Policy::default()
+    };
     let (files, warnings) = policy.load().unwrap();
     assert_eq!(
         warnings.len(),
@@ -42,8 +44,10 @@ fn check_passwords(file: &Path, numbers: &[u32]) {
 }
 
 fn load_acl(file: &Path) -> Result<(Acl, Vec<Diagnostic>), ConfigErrors> {
-    let mut policy = Policy::default();
-    policy.acl_file = Some(file.to_owned());
+    let policy = Policy {
+        acl_file: Some(file.to_owned()),
+        ..Policy::default()
+    };
     policy
         .load()
         .map(|(files, warnings)| (files.acl.unwrap(), warnings))

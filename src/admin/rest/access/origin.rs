@@ -77,10 +77,11 @@ mod tests {
     use super::*;
 
     fn settings(authentication: bool, hosts: &[&str]) -> ApiAccess {
-        let mut settings = ApiAccess::default();
-        settings.authentication = authentication;
-        settings.allowed_hosts = hosts.iter().map(ToString::to_string).collect();
-        settings
+        ApiAccess {
+            authentication,
+            allowed_hosts: hosts.iter().map(ToString::to_string).collect(),
+            ..ApiAccess::default()
+        }
     }
 
     #[test]

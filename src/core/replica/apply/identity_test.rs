@@ -178,11 +178,13 @@ fn the_encodings_never_change() {
     };
     assert_eq!(body_of(&with), [1, 12, 1, 0, 1, 1, b'c', 7, 14, 0, 0]);
 
-    let mut targets = Targets::default();
-    targets.options = Some(RoutingOptions {
-        newest_session: 7,
-        is_burst: true,
-    });
+    let targets = Targets {
+        options: Some(RoutingOptions {
+            newest_session: 7,
+            is_burst: true,
+        }),
+        ..Targets::default()
+    };
     assert_eq!(encode(&targets), [1, 1, 0, 0, 0, 1, 2, 0, 7, 0]);
 
     let lifetime = Lifetime {

@@ -232,7 +232,14 @@ fn each_kind_of_record_round_trips() {
     assert_eq!(loaded.groups, bench.state.groups);
     assert_eq!(loaded.head, bench.state.head);
     assert_eq!(loaded.due, bench.state.due);
-    assert_eq!(loaded.outbox.events(), bench.state.outbox.events());
+    // This format does not store the version of a lifecycle event.
+    let mut events = bench.state.outbox.events().clone();
+    for (_, event) in &mut events {
+        if let crate::replica::OutboxEvent::Lifecycle(event) = std::sync::Arc::make_mut(event) {
+            event.version = 0;
+        }
+    }
+    assert_eq!(loaded.outbox.events(), &events);
     assert_eq!((loaded.queued_count(), loaded.subscription_count()), (3, 1));
 }
 

@@ -196,8 +196,10 @@ mod tests {
     #[test]
     fn a_budget_above_the_memory_limit_gets_a_warning() {
         let warning = |budget_mib: u64| {
-            let mut settings = ResourceSettings::default();
-            settings.memory_budget = Some(budget_mib * MIB);
+            let settings = ResourceSettings {
+                memory_budget: Some(budget_mib * MIB),
+                ..ResourceSettings::default()
+            };
             Resources::for_memory_limit(&settings, Default::default(), 512 * MIB)
                 .budget_warning(512 * MIB)
         };
@@ -211,8 +213,10 @@ mod tests {
 
     #[test]
     fn a_configured_budget_replaces_the_memory_limit() {
-        let mut settings = ResourceSettings::default();
-        settings.memory_budget = Some(96 * MIB);
+        let settings = ResourceSettings {
+            memory_budget: Some(96 * MIB),
+            ..ResourceSettings::default()
+        };
         let resources = Resources::for_memory_limit(&settings, Default::default(), 8192 * MIB);
         assert_eq!(
             (
@@ -235,8 +239,10 @@ mod tests {
             (1024, 32, Some(1), (1, 1000)),
             (1024, 2, Some(32), (32, 250)),
         ] {
-            let mut settings = ResourceSettings::default();
-            settings.threads = threads;
+            let settings = ResourceSettings {
+                threads,
+                ..ResourceSettings::default()
+            };
             let resources =
                 Resources::for_memory_limit(&settings, Default::default(), limit_mib * MIB);
             assert_eq!(

@@ -176,8 +176,10 @@ mod tests {
 
     #[actix_rt::test]
     async fn the_runs_of_all_arbiters_hold_an_eighth_of_a_queue_in_messages_and_in_bytes() {
-        let mut resources = ResourceSettings::default();
-        resources.queue_max_bytes = 64 << 20;
+        let resources = ResourceSettings {
+            queue_max_bytes: 64 << 20,
+            ..ResourceSettings::default()
+        };
         // A run always takes its first message.
         for (arbiters, queue_max, bytes, per_run) in [
             (1, 1_000, 10, 125),

@@ -18,8 +18,10 @@ const BLOCKED: Receiving = Receiving {
 
 /// A node whose queues may hold 6 MiB each and 32 MiB together.
 fn node(discard_oldest: bool) -> Rc<Local> {
-    let mut resources = ResourceSettings::default();
-    resources.memory_budget = Some(96 * MIB as u64);
+    let resources = ResourceSettings {
+        memory_budget: Some(96 * MIB as u64),
+        ..ResourceSettings::default()
+    };
     local_with(&resources, |settings| {
         settings.mqtt.discard_oldest = discard_oldest
     })

@@ -45,9 +45,10 @@ impl Memory {
             Some(Pressure::OnNode(short)) if short == node => other_bytes = LIMIT_BYTES / 100 * 98,
             Some(Pressure::OnNode(_)) | None => {}
         }
-        let mut measured = MemoryUse::default();
-        measured.limit_bytes = LIMIT_BYTES;
-        measured.used_bytes = stored.total() + other_bytes;
-        measured
+        MemoryUse {
+            limit_bytes: LIMIT_BYTES,
+            used_bytes: stored.total() + other_bytes,
+            ..MemoryUse::default()
+        }
     }
 }

@@ -599,7 +599,7 @@ fn the_command_of_version_2_writes_the_event_of_version_2() {
         subscription_ids: [7].into_iter().collect(),
     }];
     let old = Command::AssignShared {
-        group: id.clone(),
+        group: id,
         assignments,
     };
     bench.run(old);

@@ -242,7 +242,7 @@ fn a_damaged_qos_2_message_that_may_have_been_sent_waits_for_pubcomp_and_is_coun
             owner: Box::new(owner),
             seqs: vec![1, 2, 3],
         };
-        bench.run(discard.clone().into());
+        bench.run(discard.clone());
         assert_eq!(
             removals(&mut bench),
             [(Receiver::Client("c".into()), RemovalReason::Damaged, 2)]

@@ -172,7 +172,7 @@ fn an_announcement_that_two_nodes_submit_is_published_once() {
         texts: vec![("n".into(), "t".into())],
         messages: vec![Message::clone(&message("e"))],
     };
-    assert_eq!(bench.run(announce.clone().into()).0, Outcome::Done);
+    assert_eq!(bench.run(announce.clone()).0, Outcome::Done);
     assert_eq!(bench.run(announce).0, Outcome::Stale);
     assert_eq!(bench.state.outbox_len_after(Position::default()), 1);
     assert_eq!(bench.state.checkpoint("n").text, "t");
