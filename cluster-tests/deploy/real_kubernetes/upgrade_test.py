@@ -8,7 +8,7 @@ from clients import Backlog, Watcher
 from guide import follow
 from kube import CONTROL, IMAGE, LOCAL, REPOSITORY, attempt, output_of, report, run, until
 from release import CHART, Json, ReleaseTest
-from traffic import CLIENT_PREFIX, traffic
+from traffic import CLIENT_PREFIX, bench, traffic
 
 FIRST_RELEASE = "5cd2421"
 LAST_RELEASE = "8f300884"
@@ -98,6 +98,17 @@ class Upgrade(ReleaseTest):
         self.assertEqual((self.release.status()["cluster_id"], self.release.password("troupemq-api")), (cluster_id, password))
         self.assertIn("troupemq-2", output_of(self.release.troupemq(0, "top", "--once")))
         backlog.verify()
+
+    def test_the_last_release_with_default_values_upgrades_under_a_fleet(self) -> None:
+        self.install_released(LAST_RELEASE, {})
+        before = self.release.uids()
+        with bench(self.release, "fleet", "--devices 300 --rate 100") as result:
+            self.release.upgrade({"image": image_values(IMAGE), "podAnnotations": {"upgraded": "yes"}})
+            self.release.wait_rollout()
+        report(f"upgrade: {result['figures']}")
+        self.assertFalse(before & self.release.uids())
+        self.assertTrue(result["ok"], (result["faults"], result["failures"]))
+        self.assertGreater(result["figures"]["connections_lost"], 0)
 
     def test_a_rolling_restart_loses_nothing_and_lifecycle_events_alternate(self) -> None:
         # The watcher's queue holds every event, since the watcher moves too.
