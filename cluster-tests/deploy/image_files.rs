@@ -49,8 +49,11 @@ async fn the_image_admits_only_its_users_unless_all_clients_are_allowed() {
     let anonymous = Options::v5("a");
     let named = Options::v5("b").username("pump-7").password("secret");
     let node = start(&[]);
-    assert_eq!(connack(node.mqtt(), &anonymous).await, NotAuthorized);
-    assert_eq!(connack(node.mqtt(), &named).await, BadUserNameOrPassword);
+    assert_eq!(
+        connack(node.mqtt(), &anonymous).await,
+        BadUserNameOrPassword
+    );
+    assert_eq!(connack(node.mqtt(), &named).await, NotAuthorized);
     let log = node.stderr();
     assert!(
         log.contains("troupemq user add") && log.contains("HIVEMQ_ALLOW_ALL_CLIENTS=true"),

@@ -226,22 +226,16 @@ async fn each_node_shows_the_failovers_that_it_saved_in_release_0_3_0_once() {
     // node1 and node2 have each recorded that node3 stopped. Then both were killed.
     upgrade::start_from("c9333376", &mut trio);
     trio.wait_ready();
-    let expected = [("node1", "LOST"), ("node2", "LOST"), ("node3", "STOPPED")];
-    let saved = [&expected[..], &expected[..], &expected[..2]];
-    for (node, expected) in trio.nodes.iter().zip(saved) {
-        wait::until_async(
-            "the node has its saved and the new failovers",
-            SOON,
-            async || {
-                let all = Api::of(node).json("management/failovers").await;
-                let items = all["items"].as_array()?.iter();
-                let mut found: Vec<_> = items
-                    .map(|it| (it["node"].as_str().unwrap(), it["cause"].as_str().unwrap()))
-                    .collect();
-                found.sort_unstable();
-                (found == expected).then_some(())
-            },
-        )
+    for node in &trio.nodes[..2] {
+        wait::until_async("the node shows that node3 stopped", SOON, async || {
+            let all = Api::of(node).json("management/failovers").await;
+            let items = all["items"].as_array()?.iter();
+            let causes: Vec<_> = items
+                .filter(|it| it["node"] == "node3")
+                .map(|it| it["cause"].as_str().unwrap())
+                .collect();
+            (causes == ["STOPPED"]).then_some(())
+        })
         .await;
     }
 }

@@ -451,8 +451,11 @@ fn the_advice_on_damage_depends_on_whether_the_node_has_peers() {
         let dir = tempfile::tempdir().unwrap();
         let storage = open(dir.path());
         storage.set_peer_names(peers).unwrap();
-        storage
-            .stop(StorageError::damaged(dir.path(), "byte 0", "a checksum is wrong").to_string());
+        storage.stop_for_damage(&StorageError::damaged(
+            dir.path(),
+            "byte 0",
+            "a checksum is wrong",
+        ));
         let while_running = storage.failure().unwrap();
         drop(storage);
         fs::remove_file(dir.path().join("flushed")).unwrap();
