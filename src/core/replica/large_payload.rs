@@ -148,6 +148,7 @@ pub(super) fn messages_mut(command: &mut Command) -> Vec<&mut Arc<Message>> {
         | Command::Unheard(_)
         | Command::ClockSkew { .. }
         | Command::SetLimits(_)
+        | Command::SetUnlimited(_)
         | Command::Consumer(_)
         | Command::ExpireUnheard { .. }
         | Command::Channel(_)

@@ -40,6 +40,8 @@ pub(crate) const SINGLE_SHARD_LIMITS: u16 = 11;
 /// A publisher's user property cannot change the reason of a drop.
 pub(crate) const ESCAPED_DROP_DETAILS: u16 = 11;
 
+/// `Command::SetUnlimited`: stored queues can be without limits of their own.
+pub const UNLIMITED_QUEUES: u16 = 12;
 /// `Command::ReviewBacklog`: a shared subscription that holds messages waits however its last
 /// member has left.
 pub(crate) const BACKLOG_WAITS: u16 = 12;

@@ -340,6 +340,7 @@ impl State {
                 self.rules.grace_s = *grace_s;
                 self.dirty.mark(RecordKey::Rules);
             }
+            Command::SetUnlimited(unlimited) => self.set_unlimited(*unlimited),
             Command::SetLimits(limits) => self.queues.set_limits(*limits, &mut self.dirty),
             Command::SetMemberWait { seconds } => self.waits.set_seconds(*seconds, &mut self.dirty),
             Command::SetShortage(shortage) => {

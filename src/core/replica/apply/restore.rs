@@ -28,6 +28,7 @@ const UNBOUNDED: Bounds = Bounds {
     may_discard: false,
     kept_seq: 0,
     arrival: None,
+    is_lifted: false,
 };
 
 impl State {

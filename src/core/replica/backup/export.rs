@@ -211,6 +211,7 @@ impl<'a> Exporter<'a> {
             | RecordKey::Assigned(..)
             | RecordKey::Window(_)
             | RecordKey::Interrupted(_)
+            | RecordKey::Limited(_)
             | RecordKey::AssumedSent(_)
             | RecordKey::EndedAhead(_)
             | RecordKey::Unconfirmed(_)

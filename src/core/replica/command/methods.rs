@@ -49,6 +49,8 @@ impl Command {
             command.since()
         } else if let Self::Configure { version, .. } = self {
             *version
+        } else if matches!(self, Self::SetUnlimited(_)) {
+            since::UNLIMITED_QUEUES
         } else if matches!(self, Self::ReviewBacklog { .. }) {
             since::BACKLOG_WAITS
         } else {
@@ -153,6 +155,7 @@ impl Command {
             | Self::RemoveSession { .. }
             | Self::ClockSkew { .. }
             | Self::SetLimits(_)
+            | Self::SetUnlimited(_)
             | Self::ExpireUnheard { .. }
             | Self::Kick { .. }
             | Self::Channel(_)

@@ -360,6 +360,8 @@ pub enum Command {
     /// Makes the shard apply later commands by the rules of this cluster version, and sets the
     /// grace period of its queues.
     Configure { version: u16, grace_s: u32 },
+    /// Lifts the limits of the shard's queues, or makes them apply again (see `apply::queues::unlimited`).
+    SetUnlimited(bool),
     /// Replaces the limits of the shard's queues.
     SetLimits(StoredLimits),
     /// Sets how long a shared subscription waits for a member that has lost its connection.

@@ -111,6 +111,7 @@ commands! {
         30 Channel(content),
         31 Restore(content),
         32 Discard { client, seqs },
+        40 SetUnlimited(content),
     }
     in_envelope {
         0 DiscardDamaged { owner, epoch, seqs },

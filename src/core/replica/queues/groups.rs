@@ -118,6 +118,9 @@ impl Groups {
 
     /// The limits for a new entry of a queue.
     pub(crate) fn bounds_for(&self, id: &GroupId, bounds: Bounds) -> Bounds {
+        if bounds.is_lifted {
+            return Bounds::UNLIMITED;
+        }
         let group = self.held.get(id).and_then(|_| self.get(id));
         group.map_or(bounds, |group| self.held(id).extend(bounds, &group.queue))
     }

@@ -86,6 +86,7 @@ impl Queues {
             may_discard: !limits.reject,
             kept_seq: 0,
             arrival: None,
+            is_lifted: false,
         };
         self.limits.map_or(Bounds::NONE, of)
     }
@@ -118,7 +119,7 @@ impl Queues {
         let pushed = self.change(queue, |queue| queue.push(head, entry, bounds));
         if pushed != Pushed::Refused {
             due.change(before_ms, queue.next_expiry_ms(), || DueKey::Queue(owner()));
-            if queue.became_nearly_full(head, bytes_before, bounds) {
+            if !bounds.is_lifted && queue.became_nearly_full(head, bytes_before, bounds) {
                 self.nearly_full = Some(owner());
             }
         }

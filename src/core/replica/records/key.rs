@@ -86,6 +86,8 @@ pub(crate) enum RecordKey {
     CutOff(CutOffRecord),
     /// A session whose connection ended with its node; since cluster version 9.
     Interrupted(ByteString),
+    /// See `Sessions::limited`; since cluster version 12.
+    Limited(ByteString),
     /// See `AssumedSent`; since cluster version 10.
     AssumedSent(ByteString),
     /// See `EndedAhead`; since cluster version 11.
@@ -171,6 +173,7 @@ const HELD: u8 = 0x28;
 const GROUP_EPOCH: u8 = 0x29;
 const FIRST_GROUP_SEQ: u8 = 0x2A;
 const GROUP_EXCESS: u8 = 0x2B;
+const LIMITED: u8 = 0x2D;
 const ENDED_AHEAD: u8 = 0x2E;
 const ASSUMED_SENT: u8 = 0x2F;
 const RETAINED: u8 = 0x30;
@@ -267,6 +270,7 @@ impl RecordKey {
             Self::CutOff(CutOffRecord::Missing(client)) => joined(MISSING, &[client.as_ref()]),
             Self::EndedAhead(client) => joined(ENDED_AHEAD, &[client.as_ref()]),
             Self::AssumedSent(client) => joined(ASSUMED_SENT, &[client.as_ref()]),
+            Self::Limited(client) => joined(LIMITED, &[client.as_ref()]),
             Self::Interrupted(client) => joined(INTERRUPTED, &[client.as_ref()]),
             Self::Unconfirmed(client) => joined(UNCONFIRMED, &[client.as_ref()]),
             Self::Window(client) => joined(WINDOW, &[client.as_ref()]),
@@ -383,6 +387,7 @@ impl RecordKey {
             MISSING => Self::CutOff(CutOffRecord::Missing(name(rest)?)),
             ENDED_AHEAD => Self::EndedAhead(name(rest)?),
             ASSUMED_SENT => Self::AssumedSent(name(rest)?),
+            LIMITED => Self::Limited(name(rest)?),
             INTERRUPTED => Self::Interrupted(name(rest)?),
             UNCONFIRMED => Self::Unconfirmed(name(rest)?),
             WINDOW => Self::Window(name(rest)?),

@@ -13,6 +13,7 @@ mod interrupted;
 mod keep_expired;
 mod layout;
 mod lifetime;
+mod limited;
 
 mod session;
 mod shard;

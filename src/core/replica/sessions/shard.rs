@@ -39,6 +39,8 @@ pub(crate) struct Sessions {
     pub checkpoints: BTreeMap<ByteString, Checkpoint>,
     /// The offline sessions whose deadlines restart after an outage.
     pub interrupted: BTreeSet<ByteString>,
+    /// The sessions that keep their limit although the shard's queues are unlimited.
+    pub limited: BTreeSet<ByteString>,
     pub assumed_sent: AssumedSent,
     pub ended_ahead: EndedAhead,
     pub cut_offs: CutOffs,
@@ -151,6 +153,7 @@ impl Sessions {
         self.footprint.subscriptions -= freed.subscriptions;
         self.footprint.wills -= freed.wills;
         self.clear_interrupted(client, dirty);
+        self.lift_limit(client, dirty);
         self.assumed_sent.remove(client, dirty);
         dirty.session_gone(client);
         if layout.format.is_some() {
@@ -170,8 +173,12 @@ impl Sessions {
         Some(session)
     }
 
-    /// Replaces the shard's byte limit with the consumer's own, if the session is a consumer.
-    pub(crate) fn bounds_for(&self, client: &str, bounds: Bounds) -> Bounds {
+    /// The bounds of one session. A consumer's own byte limit replaces that of the shard.
+    pub(crate) fn bounds_for(&self, client: &str, mut bounds: Bounds) -> Bounds {
+        if bounds.is_lifted && !self.has_own_limit(client) {
+            return Bounds::UNLIMITED;
+        }
+        bounds.is_lifted = false;
         let own = if is_internal(client) {
             self.consumers.get(client)
         } else {

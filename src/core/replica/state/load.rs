@@ -48,7 +48,7 @@ impl State {
                 decode::<()>(key, value)?;
                 self.sessions.due_wills.checks_all = true;
             }
-            RecordKey::Rules => self.rules = decode(key, value)?,
+            RecordKey::Rules => self.rules.load(key, value)?,
             RecordKey::ExcessMax => self.excesses.max = Some(decode(key, value)?),
             RecordKey::Shortage => self.excesses.shortage = Some(decode(key, value)?),
             RecordKey::Excess(owner) => self.excesses.load(&owner, Excess::decode(key, value)?),
@@ -73,6 +73,11 @@ impl State {
                 self.sessions.consumers.insert(client, decode(key, value)?);
             }
             RecordKey::CutOff(record) => self.sessions.cut_offs.load(record, key, value)?,
+            RecordKey::Limited(client) => {
+                decode::<()>(key, value)?;
+                self.owner(key, &client)?;
+                self.sessions.limited.insert(client);
+            }
             RecordKey::Interrupted(client) => {
                 decode::<()>(key, value)?;
                 self.owner(key, &client)?;

@@ -38,7 +38,7 @@ impl State {
         let rules = self
             .rules
             .stored()
-            .map(|rules| (RecordKey::Rules.encode(), encode(rules)));
+            .map(|rules| (RecordKey::Rules.encode(), rules));
         let retained = self.retained.tree.iter().map(|message| {
             let key = RecordKey::Retained(message.topic.clone());
             (
@@ -153,6 +153,7 @@ impl State {
             .chain(self.retained.unconfirmed.records())
             .chain(self.sessions.cut_offs.records())
             .chain(self.sessions.interrupted_records())
+            .chain(self.sessions.limited_records())
     }
 
     fn group_records(&self) -> impl Iterator<Item = Record> + '_ {
@@ -229,7 +230,7 @@ impl State {
             RecordKey::Limits => self.queues.limits.as_ref().map(encode),
             RecordKey::DueWill(id) => self.sessions.due_wills.get(*id).map(encode),
             RecordKey::ChecksAllWills => self.sessions.due_wills.checks_all.then(|| encode(&())),
-            RecordKey::Rules => self.rules.stored().map(encode),
+            RecordKey::Rules => self.rules.stored(),
             RecordKey::ExcessMax => self.excesses.max.as_ref().map(encode),
             RecordKey::Shortage => self.excesses.shortage.as_ref().map(encode),
             RecordKey::Excess(owner) => self.excesses.get(owner).as_ref().map(Excess::encode),
@@ -256,6 +257,9 @@ impl State {
                 self.sessions.assigned.get(client)?.get(seq).map(encode)
             }
             RecordKey::CutOff(record) => self.sessions.cut_offs.value(record),
+            RecordKey::Limited(client) => {
+                self.sessions.limited.contains(client).then(|| encode(&()))
+            }
             RecordKey::Interrupted(client) => self
                 .sessions
                 .interrupted

@@ -180,6 +180,7 @@ impl State {
                 | RecordKey::Window(_)
                 | RecordKey::CutOff(_)
                 | RecordKey::Interrupted(_)
+                | RecordKey::Limited(_)
                 | RecordKey::AssumedSent(_)
                 | RecordKey::EndedAhead(_)
                 | RecordKey::Held(_)

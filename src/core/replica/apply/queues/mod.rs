@@ -6,6 +6,7 @@ mod excess;
 mod group;
 mod refusal;
 mod removal;
+mod unlimited;
 mod waits;
 
 #[cfg(test)]
