@@ -57,6 +57,10 @@ pub trait Hooks: Send + Sync + 'static {
     fn grace_period_s(&self) -> Option<u32> {
         None
     }
+    /// Like `stored_limits`, for `Command::SetUnlimited`.
+    fn has_unlimited_queues(&self) -> Option<bool> {
+        None
+    }
     /// `None` until it is known.
     fn excess_capacity(&self) -> Option<ExcessCapacity> {
         None

@@ -191,7 +191,6 @@ fn the_skeleton_loads_once_the_required_elements_are_added() {
         about,
         [
             "cluster/replication/replica-count",
-            "mqtt/queued-messages/grace-period",
             "rest-api",
             "security/allow-anonymous/enabled"
         ]

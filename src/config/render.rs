@@ -69,6 +69,9 @@ pub fn must_agree(settings: &Settings) -> Vec<(String, String)> {
         .topic_access
         .print_for_comparison(&settings.listeners, &mut out);
     settings.shared_subscriptions.print_for_comparison(&mut out);
+    let is_limited = !settings.mqtt.queues.is_unlimited;
+    out.heading("mqtt");
+    out.line("queued-messages/has-limit", is_limited);
     for (name, _) in &mut out.pairs {
         if let Some((_, renamed)) = CHANGED_DEFAULTS.iter().find(|(printed, _)| printed == name) {
             (*renamed).clone_into(name);

@@ -7,6 +7,7 @@ mod excess;
 mod lost;
 mod outage;
 pub(crate) mod peer_time;
+mod unlimited;
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -52,6 +53,7 @@ struct InFlight {
     limits: bool,
     member_wait: bool,
     rules: bool,
+    unlimited: bool,
     shortage: bool,
     restart_waits: bool,
     dead: HashSet<(NodeId, Incarnation)>,
@@ -100,6 +102,8 @@ async fn tick(node: Arc<ClusterState>) {
         let has_version = node.has_supported_version();
         let shards = node.shards.iter().filter(|_| has_version);
         for ((shard, in_flight), outage) in shards.zip(&in_flight).zip(&outages) {
+            // It precedes the limits, because it depends on the strategy that they replace.
+            unlimited::set(&node, shard, in_flight);
             set_limits(&node, shard, in_flight);
             configure(&node, shard, in_flight);
             set_member_wait(&node, shard, in_flight);

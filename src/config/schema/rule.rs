@@ -34,7 +34,7 @@ pub struct Rule {
     pub(crate) notice: Option<Notice>,
     pub(crate) printer: Option<Printer>,
     /// The value that nodes compare, if it is not the printed one.
-    pub(crate) compared: Option<fn(&Settings) -> &'static str>,
+    pub(crate) compared: Option<fn(&Settings) -> String>,
     pub(crate) per_node: bool,
 }
 
@@ -352,7 +352,7 @@ impl Rule {
     }
 
     /// Replaces the printed value in [`crate::must_agree`].
-    pub(crate) fn compares(self, value: fn(&Settings) -> &'static str) -> Self {
+    pub(crate) fn compares(self, value: fn(&Settings) -> String) -> Self {
         Self {
             compared: Some(value),
             ..self

@@ -77,7 +77,7 @@ pub(super) fn section() -> Section {
         )
         .prints(|s| describe_anonymous(s, s.security.authentication.has_authenticator()))
         // Nodes of 0.6.0 leave the other authenticators out.
-        .compares(|s| describe_anonymous(s, !s.security.authentication.is_off())),
+        .compares(|s| describe_anonymous(s, !s.security.authentication.is_off()).to_owned()),
         Rule::group(
             "authentication",
             "The authenticators. For `jwt`, see [JWT](#jwt).",

@@ -71,7 +71,7 @@ pub(crate) fn all() -> Vec<Section> {
 pub(crate) fn read(root: &View<'_>) -> Settings {
     environment::report_ignored(root);
     let listeners = listeners::read(root);
-    let settings = Settings {
+    Settings {
         http: http::read(root),
         security: security::read(root, &listeners),
         cluster: cluster::read(&root.at("cluster")),
@@ -89,11 +89,7 @@ pub(crate) fn read(root: &View<'_>) -> Settings {
         topic_access: topic_access::read(root, &listeners),
         mosquitto_access: mosquitto::read(&root.at("mosquitto-access")),
         listeners,
-    };
-    if settings.cluster.enabled {
-        mqtt::advise_grace_period(&root.at("mqtt"));
     }
-    settings
 }
 
 /// Completes and checks what depends on who may log in. An extension can change that, so this

@@ -33,6 +33,7 @@ pub struct MqttSettings {
     pub retained_messages_max: u64,
     /// The limit for the whole cluster, with message sizes counted as in a queue.
     pub retained_bytes_max: u64,
+    /// Unlimited queues use it to size their windows and batches.
     pub max_queue_size: u32,
     pub discard_oldest: bool,
     pub queues: QueueSettings,
@@ -41,6 +42,8 @@ pub struct MqttSettings {
 /// What happens when a queue is full, or its subscriber is away.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct QueueSettings {
+    /// The file sets neither `max-queue-size` nor `strategy`.
+    pub is_unlimited: bool,
     /// The strategy is `reject`.
     pub reject_when_full: bool,
     pub backpressure: Backpressure,
@@ -53,6 +56,7 @@ pub struct QueueSettings {
 impl Default for QueueSettings {
     fn default() -> Self {
         Self {
+            is_unlimited: true,
             reject_when_full: false,
             backpressure: Backpressure::Auto,
             max_in_flight: None,
@@ -95,6 +99,8 @@ const DISCARD_OLDEST: &[(&str, bool); 3] = &[
 const STRATEGY: &str = "queued-messages/strategy";
 const REJECT: &str = "reject";
 pub(super) const BACKPRESSURE: &str = "queued-messages/backpressure";
+const MAX_QUEUE_SIZE: &str = "queued-messages/max-queue-size";
+const QUEUE_SIZE_DEFAULT: u32 = 1000;
 pub(super) const GRACE_PERIOD: &str = "queued-messages/grace-period";
 pub(super) const MAX_IN_FLIGHT: &str = "queued-messages/max-in-flight";
 const MAX_IN_FLIGHT_ABSENT: &str = "50, or a larger Receive Maximum up to the queue limit";
@@ -328,30 +334,38 @@ fn messaging_rules() -> Vec<Rule> {
         .prints(|s| s.mqtt.retained_bytes_max),
         // HiveMQ accepts 64 bits, but queue lengths have 32 bits here.
         Rule::number(
-            "queued-messages/max-queue-size",
+            MAX_QUEUE_SIZE,
             1..=U32_MAX,
-            "The number of QoS 1 and 2 messages queued for one session or shared subscription.",
+            "The number of QoS 1 and 2 messages queued for one session or shared subscription. Without it and `strategy`, \
+             a stored queue keeps every acknowledged message.",
         )
-        .default(1000)
+        .if_absent("no limit, or 1000 if `strategy` is set")
         .clamped(|value| if value < 1 { 1000 } else { U32_MAX })
         .hivemq()
-        .prints(|s| s.mqtt.max_queue_size),
+        .prints_or("unlimited", |s| {
+            (!s.mqtt.queues.is_unlimited).then_some(s.mqtt.max_queue_size)
+        })
+        // Nodes of 0.6.0 report their default.
+        .compares(|s| s.mqtt.max_queue_size.to_string()),
         Rule::choice(
             STRATEGY,
             DISCARD_OLDEST,
-            "Whether a full queue drops the new or the oldest message. Either is reported on `$dropped`. With `reject`, which \
-             HiveMQ lacks, a full stored queue drops the new message and its publisher gets Quota exceeded (0x97).",
+            "Whether a queue at `max-queue-size` drops the new or the oldest message. Either is reported on `$dropped`. With `reject`, which \
+             HiveMQ lacks, a full stored queue drops the new message and its publisher gets Quota exceeded (0x97). \
+             The default applies only if `max-queue-size` is set.",
         )
         .hivemq()
         .prints(|s| {
-            if s.mqtt.queues.reject_when_full {
+            if s.mqtt.queues.is_unlimited {
+                "none"
+            } else if s.mqtt.queues.reject_when_full {
                 REJECT
             } else {
                 word(DISCARD_OLDEST, &s.mqtt.discard_oldest)
             }
         })
         // Nodes of 0.6.0 report `reject` as `discard`.
-        .compares(|s| word(DISCARD_OLDEST, &s.mqtt.discard_oldest)),
+        .compares(|s| word(DISCARD_OLDEST, &s.mqtt.discard_oldest).to_owned()),
         Rule::choice(
             BACKPRESSURE,
             BACKPRESSURE_MODES,
@@ -364,7 +378,7 @@ fn messaging_rules() -> Vec<Rule> {
             GRACE_PERIOD,
             0..=604_800,
             "How long a subscriber may be away while its stored queue [may exceed `max-queue-size`](queues.md#the-grace-period). \
-             With 0, `max-queue-size` always applies. The built-in configuration has 300, and a cluster without this element gets a warning.",
+             With 0, `max-queue-size` always applies. The built-in configuration has 300. It is also the default of `member-wait`.",
         )
         .default(0)
         .unit("s")
@@ -403,7 +417,7 @@ pub(super) fn read(mqtt: &View<'_>) -> MqttSettings {
         retained_messages: mqtt.flag("retained-messages/enabled"),
         retained_messages_max: mqtt.get("retained-messages/max-messages"),
         retained_bytes_max: mqtt.get("retained-messages/max-bytes"),
-        max_queue_size: mqtt.get("queued-messages/max-queue-size"),
+        max_queue_size: mqtt.optional(MAX_QUEUE_SIZE).unwrap_or(QUEUE_SIZE_DEFAULT),
         discard_oldest: mqtt.choice(STRATEGY, DISCARD_OLDEST),
         queues: queues(mqtt),
     }
@@ -416,22 +430,12 @@ fn queues(mqtt: &View<'_>) -> QueueSettings {
         seconds => seconds,
     };
     QueueSettings {
+        is_unlimited: !mqtt.at(MAX_QUEUE_SIZE).exists() && !mqtt.at(STRATEGY).exists(),
         reject_when_full: mqtt.at(STRATEGY).effective().as_deref() == Some(REJECT),
         backpressure: mqtt.choice(BACKPRESSURE, BACKPRESSURE_MODES),
         max_in_flight: mqtt.optional(MAX_IN_FLIGHT),
         grace_period_s,
         member_wait_s: mqtt.optional(MEMBER_WAIT).unwrap_or(member_wait_s),
-    }
-}
-
-/// A file without the setting keeps HiveMQ's meaning, so this only warns.
-pub(super) fn advise_grace_period(mqtt: &View<'_>) {
-    let grace_period = mqtt.at(GRACE_PERIOD);
-    if !grace_period.exists() {
-        grace_period.warning(
-            "not set, so a queue can drop acknowledged messages while its subscriber reconnects after a failover; \
-             add <grace-period>300</grace-period> on all nodes, or set it to 0 to keep the queues' limits strict",
-        );
     }
 }
 

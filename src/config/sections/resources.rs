@@ -4,7 +4,6 @@ use crate::schema::{Rule, Section, View, value};
 
 const KIB: u64 = 1024;
 const MIB: u64 = 1024 * KIB;
-const QUEUE_BYTES_DEFAULT: u64 = 1024 * MIB;
 
 const MARK_VALUES: &str = "a percentage from 1% to 100%, a size of at least 64KiB, or off";
 
@@ -68,7 +67,7 @@ pub struct ResourceSettings {
     pub memory_mark: MemoryMark,
     pub threads: Option<u16>,
     pub disk_reserve: Option<u64>,
-    /// For each stored queue.
+    /// For each stored queue, or `u64::MAX`.
     pub queue_max_bytes: u64,
     /// For all stored queues together.
     pub stored_max_bytes: Option<u64>,
@@ -88,7 +87,7 @@ impl Default for ResourceSettings {
             memory_mark: MemoryMark::default(),
             threads: None,
             disk_reserve: None,
-            queue_max_bytes: QUEUE_BYTES_DEFAULT,
+            queue_max_bytes: u64::MAX,
             stored_max_bytes: None,
             memory_queue_max_bytes: None,
         }
@@ -121,9 +120,9 @@ pub(crate) fn section() -> Section {
         Rule::bytes(
             "queue-max-bytes",
             KIB,
-            "The size of the stored queue of one persistent session or shared subscription.",
+            "The size at which the stored queue of one persistent session or shared subscription is full.",
         )
-        .default(QUEUE_BYTES_DEFAULT),
+        .if_absent("no limit, or 1 GiB if `max-queue-size` or `strategy` is set"),
         Rule::bytes(
             "stored-max-bytes",
             KIB,
@@ -148,7 +147,7 @@ pub(crate) fn read(resources: &View<'_>) -> ResourceSettings {
         memory_mark: MemoryMark::read(&resources.at("memory-mark")).unwrap_or_default(),
         threads: resources.optional("threads"),
         disk_reserve: resources.optional("disk-reserve"),
-        queue_max_bytes: resources.get("queue-max-bytes"),
+        queue_max_bytes: resources.optional("queue-max-bytes").unwrap_or(u64::MAX),
         stored_max_bytes: resources.optional("stored-max-bytes"),
         memory_queue_max_bytes: resources.optional("memory-queue-max-bytes"),
     };
@@ -247,7 +246,7 @@ mod tests {
         let listener = "<listeners><tcp-listener><port>1883</port><bind-address>127.0.0.1</bind-address></tcp-listener></listeners>";
         let reject = "<mqtt><queued-messages><strategy>reject</strategy></queued-messages></mqtt>";
         for (resources, queue_max_bytes) in [
-            ("", QUEUE_BYTES_DEFAULT),
+            ("", u64::MAX),
             (
                 "<resources><queue-max-bytes>2MiB</queue-max-bytes></resources>",
                 2 * MIB,

@@ -68,7 +68,8 @@ security/users-without-prefix = absent
 security/authentication/http/authorize = absent
 mqtt/shared-subscriptions/strategy = round_robin
 mqtt/shared-subscriptions/group = none
-mqtt/shared-subscriptions/queue-prefix = false";
+mqtt/shared-subscriptions/queue-prefix = false
+mqtt/queued-messages/has-limit = false";
     assert_eq!(pairs("").join("\n"), expected);
 }
 
@@ -105,7 +106,10 @@ fn values_that_0_6_0_did_not_report_make_no_difference() {
          <mosquitto-access><policy><allow-anonymous>true</allow-anonymous></policy></mosquitto-access>\
          <resources><threads>1</threads></resources>",
     );
-    assert_eq!(found, pairs(""));
+    let limit =
+        "<mqtt><queued-messages><max-queue-size>1000</max-queue-size></queued-messages></mqtt>";
+    assert_eq!(found, pairs(limit));
+    assert_ne!(found, pairs(""));
 }
 
 #[test]

@@ -5,6 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::records::{RecordEncoder, RecordError, decode, split_prefix};
 use super::since;
 
 /// The content of the last `Command::Configure`, or all 0. The order of the fields is part of the
@@ -14,6 +15,9 @@ pub(crate) struct Rules {
     /// A cluster version. It never decreases.
     pub version: u16,
     pub grace_s: u32,
+    /// See `Command::SetUnlimited`. It is the prefix of the record.
+    #[serde(skip)]
+    pub unlimited: bool,
 }
 
 impl Rules {
@@ -28,7 +32,17 @@ impl Rules {
     }
 
     /// The value of the record, which older releases must not find.
-    pub(crate) fn stored(&self) -> Option<&Self> {
-        (self.version > 0).then_some(self)
+    pub(crate) fn stored(self) -> Option<Vec<u8>> {
+        let prefix = self.unlimited.then_some(&true);
+        (self != Self::default()).then(|| RecordEncoder::with_prefix(prefix).encode(&self))
+    }
+
+    pub(crate) fn load(&mut self, key: &[u8], value: &[u8]) -> Result<(), RecordError> {
+        let (unlimited, rest) = split_prefix(key, value)?;
+        *self = Self {
+            unlimited,
+            ..decode(key, rest)?
+        };
+        Ok(())
     }
 }

@@ -305,19 +305,6 @@ fn nodes_are_found_by_dns_as_the_extension_of_hivemq_does() {
 }
 
 #[test]
-fn only_a_cluster_without_the_setting_is_advised_to_have_a_grace_period() {
-    let cluster = cluster_file("");
-    let warnings = check_text(&cluster.replace(GRACE_PERIOD, "")).warnings;
-    assert!(
-        matches!(&warnings[..], [only] if only.message.contains("add <grace-period>300<")),
-        "{warnings:?}"
-    );
-    for text in [cluster.replace(">300<", ">0<"), file("")] {
-        assert_eq!(check_text(&text).warnings, []);
-    }
-}
-
-#[test]
 fn a_node_that_is_not_listed_or_not_reachable_is_warned_of() {
     let warnings = |from: &str, to: &str| check_text(&cluster_file("").replace(from, to)).warnings;
     let elsewhere = warnings("<port>7001</port>", "<port>7009</port>");

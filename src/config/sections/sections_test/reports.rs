@@ -50,7 +50,6 @@ fn all_errors_and_warnings_come_at_once_in_the_order_of_lines() {
         [
             (4, "unknown".to_owned()),
             (5, "mqtt/quality-of-service/max-qos".to_owned()),
-            (5, "mqtt/queued-messages/grace-period".to_owned())
         ]
     );
 }

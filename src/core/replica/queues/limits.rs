@@ -24,6 +24,8 @@ pub(crate) struct Bounds {
     pub kept_seq: u64,
     /// `None` if the queue cannot exceed these bounds (see `excess`).
     pub arrival: Option<Arrival>,
+    /// The shard's queues are unlimited. `bounds_for` clears it for one that has its own limit.
+    pub is_lifted: bool,
 }
 
 /// How a message came to a queue.
@@ -42,5 +44,14 @@ impl Bounds {
         may_discard: true,
         kept_seq: 0,
         arrival: None,
+        is_lifted: false,
+    };
+
+    /// Nothing is refused or discarded.
+    pub(crate) const UNLIMITED: Self = Self {
+        extra_entries: usize::MAX,
+        may_discard: false,
+        is_lifted: true,
+        ..Self::NONE
     };
 }

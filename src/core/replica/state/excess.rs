@@ -71,6 +71,7 @@ impl State {
         };
         Bounds {
             arrival: self.rules.has(since::QUEUE_EXCESS).then_some(arrival),
+            is_lifted: self.rules.unlimited,
             ..bounds
         }
     }
@@ -263,6 +264,7 @@ impl State {
         let last_ms = self.head.last_at_ms;
         let until_ms = last_ms.saturating_add(until_ms.saturating_sub(self.last_at_local_ms()));
         stored.session.connection.is_none()
+            && !self.is_session_unlimited(client)
             && !head.discard_oldest
             && !self.queues.rejects()
             && self.grace_clock().has_passed(stored.lifetime.changed_ms)
@@ -276,7 +278,8 @@ impl State {
         if let QueueOwner::Session(client) = owner {
             bounds = self.sessions.bounds_for(client, bounds);
         }
-        let (_, head) = bounds.arrival.and(self.queue_and_head(owner))?;
+        let arrival = bounds.arrival.filter(|_| !bounds.is_lifted);
+        let (_, head) = arrival.and(self.queue_and_head(owner))?;
         let excess = self.excess_of(owner);
         let (active_ms, is_offline) = self.activity(owner, &excess);
         let clock = self.grace_clock();

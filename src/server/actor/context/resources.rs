@@ -8,6 +8,8 @@ use crate::telemetry::memory_limit_bytes;
 const MIB: u64 = 1024 * 1024;
 /// Assumed if the operating system does not report its memory.
 const MEMORY_LIMIT_FALLBACK: u64 = 1024 * MIB;
+/// The default limit of a stored queue that has a limit in messages.
+const LIMITED_QUEUE_DEFAULT_BYTES: u64 = 1024 * MIB;
 /// The default limit of one in-memory queue stops growing with the budget here.
 const MEMORY_QUEUE_DEFAULT_MAX: u64 = 64 * MIB;
 /// The budget for each arbiter. Its inbox, caches and handshakes can take about half as much, and
@@ -23,8 +25,12 @@ pub struct Resources {
     pub memory_budget_bytes: u64,
     /// `None` leaves the reserve to the storage layer, which knows the size of the volume.
     pub disk_reserve_bytes: Option<u64>,
-    /// The limit of each stored queue.
+    /// The configuration sets neither `max-queue-size` nor `strategy`.
+    pub has_unlimited_queues: bool,
+    /// The limit of each stored queue that is not unlimited.
     pub queue_max_bytes: u64,
+    /// An unlimited queue is full at this size, if not before.
+    pub(crate) full_queue_bytes_max: u64,
     /// The queue strategy is `reject`.
     pub reject_when_full: bool,
     /// The limit of all stored queues together, if there is one.
@@ -67,7 +73,12 @@ impl Resources {
         Self {
             memory_budget_bytes: budget,
             disk_reserve_bytes: settings.disk_reserve,
-            queue_max_bytes: settings.queue_max_bytes,
+            has_unlimited_queues: queues.is_unlimited,
+            queue_max_bytes: match settings.queue_max_bytes {
+                u64::MAX => LIMITED_QUEUE_DEFAULT_BYTES,
+                bytes => bytes,
+            },
+            full_queue_bytes_max: settings.queue_max_bytes,
             reject_when_full: queues.reject_when_full,
             memory_mark: settings.memory_mark,
             backpressure: queues.backpressure,

@@ -207,6 +207,10 @@ impl Hooks for NodeHooks {
         Some(self.0.resources().grace_period_s)
     }
 
+    fn has_unlimited_queues(&self) -> Option<bool> {
+        Some(self.0.resources().has_unlimited_queues)
+    }
+
     fn excess_capacity(&self) -> Option<crate::cluster::ExcessCapacity> {
         self.0.limits.excess.capacity()
     }

@@ -94,6 +94,9 @@ impl State {
         client: &ByteString,
         change: SessionChange,
     ) {
+        if change == SessionChange::Resumed {
+            self.lift_kept_limit(client);
+        }
         if self.excesses.is_empty() || !self.rules.has(since::GRACE_PERIODS) {
             return;
         }
