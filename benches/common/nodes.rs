@@ -24,6 +24,8 @@ const READY_WITHIN: Duration = Duration::from_secs(60);
 const HTTP_TIMEOUT: Duration = Duration::from_secs(3);
 const POLL: Duration = Duration::from_millis(20);
 
+/// As a queue size, this leaves `max-queue-size` out of the configuration.
+pub(crate) const DEFAULT_QUEUE: usize = 0;
 /// The grace period that we ship.
 pub(crate) const GRACE_PERIOD_S: u32 = 300;
 
@@ -42,7 +44,7 @@ pub(crate) struct Trio {
 pub(crate) struct Shape<'a> {
     /// 1 means a single node without a cluster.
     pub nodes: usize,
-    /// The queue size of a session.
+    /// The queue size of a session, or [`DEFAULT_QUEUE`].
     pub queue_max: usize,
     /// The in-flight window of a subscriber, if it is not the default.
     pub in_flight_max: Option<u16>,
@@ -427,6 +429,13 @@ fn get(address: SocketAddr, path: &str) -> Option<String> {
     Some(String::from_utf8_lossy(&answer).into_owned())
 }
 
+pub(crate) fn queue_size_element(queue_max: usize) -> String {
+    if queue_max == DEFAULT_QUEUE {
+        return String::new();
+    }
+    format!("<max-queue-size>{queue_max}</max-queue-size>")
+}
+
 /// Ports: MQTT of all nodes, then HTTP, then peers, then the proxies of their links.
 fn config(index: usize, ports: &[u16], shape: &Shape<'_>) -> String {
     let Shape {
@@ -442,6 +451,7 @@ fn config(index: usize, ports: &[u16], shape: &Shape<'_>) -> String {
         slow_flush: _,
         link_proxy,
     } = *shape;
+    let queue_size = queue_size_element(queue_max);
     let in_flight = in_flight_max
         .map(|max| format!("<max-in-flight>{max}</max-in-flight>"))
         .unwrap_or_default();
@@ -515,7 +525,7 @@ fn config(index: usize, ports: &[u16], shape: &Shape<'_>) -> String {
     <http><port>{}</port><bind-address>127.0.0.1</bind-address></http>
     <mqtt>
         <receive-maximum><server-receive-maximum>1024</server-receive-maximum></receive-maximum>
-        <queued-messages><max-queue-size>{queue_max}</max-queue-size>{in_flight}{grace_period}</queued-messages>
+        <queued-messages>{queue_size}{in_flight}{grace_period}</queued-messages>
     </mqtt>
 {cluster}    <persistence><mode>file</mode></persistence>
 {rest_api}{more}</hivemq>

@@ -36,21 +36,32 @@ pub(crate) fn topic(number: usize) -> String {
 
 /// Creates an offline session with one subscription for each number.
 pub(crate) async fn store(servers: &[SocketAddr], numbers: Range<usize>) -> Result<(), Failure> {
+    store_subscribed(servers, numbers, topic).await
+}
+
+/// Like [`store`], with this filter for each number.
+pub(crate) async fn store_subscribed(
+    servers: &[SocketAddr],
+    numbers: Range<usize>,
+    filter: fn(usize) -> String,
+) -> Result<(), Failure> {
     troupemq_load::raise_file_limit(CONCURRENT)?;
     let target = target(servers)?;
     stream::iter(numbers)
         .map(Ok)
-        .try_for_each_concurrent(CONCURRENT, |number| store_one(&target, number))
+        .try_for_each_concurrent(CONCURRENT, |number| {
+            store_one(&target, number, filter(number))
+        })
         .await
 }
 
-async fn store_one(target: &Target, number: usize) -> Result<(), Failure> {
+async fn store_one(target: &Target, number: usize, filter: String) -> Result<(), Failure> {
     let id = client_id(number);
     let mut tries = 1;
     loop {
         let stored = async {
             let mut client = Client::open(target, number, &id, &Session::kept(EXPIRY_S)).await?;
-            client.subscribe(&topic(number), QoS::AtLeastOnce).await
+            client.subscribe(&filter, QoS::AtLeastOnce).await
         };
         match stored.await {
             Ok(()) => return Ok(()),

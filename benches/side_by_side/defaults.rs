@@ -6,16 +6,17 @@ use troupemq_mqtt::QoS::AtLeastOnce;
 
 use super::devices::SESSION_S;
 use super::figure::Round;
-use super::loads;
 use super::settings::Settings;
 use super::watch::Stage;
+use super::{loads, long_queues};
 use crate::Failure;
 use crate::common::environment::pick;
 
 /// A typical flush time of a network volume.
 pub(crate) const FLUSH_MS: usize = 4;
 /// The messages that one subscriber drains.
-pub(crate) const BACKLOG: usize = 100_000;
+const BACKLOG: usize = 100_000;
+const FLOOD_WINDOW: u16 = 100;
 
 /// The loads, as the report describes them.
 pub(crate) fn description(settings: &Settings) -> String {
@@ -23,7 +24,8 @@ pub(crate) fn description(settings: &Settings) -> String {
         "QoS 1, {} bytes per message and persistent subscribers, with MQTT 3.1.1 unless a scenario names MQTT 5. Fan-in and \
          group: {} publishers with one message in flight each. These and the single publisher are measured for {} s, and the \
          fixed rate for {} s. Backlog: {} messages. Offline queues: {} sessions with {} messages each. TLS: {} clients with \
-         clean sessions and {} concurrent handshakes. Slow flushes take {} ms longer.",
+         clean sessions and {} concurrent handshakes. Slow flushes take {} ms longer. \
+         Flood: {} publishers with {FLOOD_WINDOW} messages in flight each. {}",
         settings.payload_bytes,
         show(settings.fan as f64),
         settings.measure.as_secs(),
@@ -34,6 +36,8 @@ pub(crate) fn description(settings: &Settings) -> String {
         show(settings.tls_clients as f64),
         settings.handshakes,
         settings.flush_ms.unwrap_or(FLUSH_MS),
+        settings.shared_publishers,
+        long_queues::description(settings),
     )
 }
 
@@ -54,6 +58,15 @@ pub(crate) fn fan_in(
         ..flow(stage.settings, shape, 1)
     };
     loads::messages(stage, plan)
+}
+
+/// Publishers with many messages in flight send faster than the subscriber receives.
+pub(crate) fn flood(stage: &mut Stage<'_>) -> Result<Round, Failure> {
+    let shape = Shape::FanIn {
+        publishers: stage.settings.shared_publishers,
+        subscribers: 1,
+    };
+    loads::messages(stage, flow(stage.settings, shape, FLOOD_WINDOW))
 }
 
 pub(crate) fn group(stage: &mut Stage<'_>) -> Result<Round, Failure> {

@@ -6,6 +6,7 @@ use super::figure::{
     CPU_MESSAGE, CPU_STORE, Combine, DELIVERED, DISK_WRITES, FAILOVER, Figure, MESSAGES, NOT_BACK,
     P50, P99, READINGS_MISSING, STATES_WRONG,
 };
+use super::long_queues::CPU_COPY;
 
 /// A row of the summary.
 pub(crate) struct Goal {
@@ -239,8 +240,19 @@ pub(crate) const AGAINST_BASELINE: [Goal; 4] = [
     ),
 ];
 
-/// TroupeMQ's value divided by that of `TROUPEMQ_BENCH_BASE`. The bounds are for release 0.3.0.
-pub(crate) const AGAINST_RELEASE: [Goal; 14] = [
+/// TroupeMQ's value divided by that of `TROUPEMQ_BENCH_BASE`. The bounds of the first four rows are
+/// for release 0.6.0, and the others for 0.3.0.
+pub(crate) const AGAINST_RELEASE: [Goal; 18] = [
+    row("Flood rate", "local-flood", MESSAGES, 0.9, 1.0),
+    row("CPU of a long queue", "long-queue", CPU_STORE, 1.1, 1.0),
+    row("CPU of many broadcasts", "broadcasts", CPU_COPY, 0.1, 0.05),
+    row(
+        "CPU of a large broadcast",
+        "broadcast-offline",
+        CPU_COPY,
+        0.1,
+        0.05,
+    ),
     row(
         "Slow flushes: fan-in rate",
         "slow-fanin",

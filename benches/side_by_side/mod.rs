@@ -24,6 +24,7 @@ mod guard;
 mod instructions;
 mod loads;
 mod logins;
+mod long_queues;
 mod ordinary;
 mod page;
 mod part;

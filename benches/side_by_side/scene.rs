@@ -16,11 +16,15 @@ use super::peer_cluster::{PeerCluster, Security};
 use super::settings::Settings;
 use super::tls::{self, Tls};
 use super::watch::{Stage, Subject};
-use super::{clusters, defaults, devices, events, fleet, instructions, ordinary, round_trips};
+use super::{
+    clusters, defaults, devices, events, fleet, instructions, long_queues, ordinary, round_trips,
+};
 use crate::Failure;
 use crate::common::environment::{Program, Scenes};
 use crate::common::nodes::{self, Trio};
 use crate::common::slow_flush::SlowFlush;
+
+const LARGE_BYTES: &str = "<resources><queue-max-bytes>64GiB</queue-max-bytes></resources>";
 
 type Play = fn(&mut Stage<'_>) -> Result<Round, Failure>;
 
@@ -30,6 +34,9 @@ pub(crate) struct Scene {
     nodes: usize,
     /// The queue size of TroupeMQ. The peers always have their large queues.
     queue_max: usize,
+    /// Whether a base gets limits that the scene does not reach. Releases up to 0.6.0 would drop
+    /// its messages.
+    has_long_queues: bool,
     pub part: Part,
     /// Whether the peers of its part run it too.
     has_peers: bool,
@@ -79,7 +86,7 @@ static SCENES: &[Scene] = &[
         |stage| defaults::fan_in(stage, Some(20)),
     ),
     with_peers(Scene {
-        queue_max: defaults::BACKLOG,
+        has_long_queues: true,
         ..slow("slow-drain", "Slow flushes: one backlog", defaults::drain)
     }),
     with_peers(slow(
@@ -100,6 +107,7 @@ static SCENES: &[Scene] = &[
     default("local-fanin", "Fan-in", |stage| {
         defaults::fan_in(stage, None)
     }),
+    default("local-flood", "Fan-in, flood", defaults::flood),
     default("local-group", "Group of three", defaults::group),
     default("rate-200", "200 messages a second", |stage| {
         ordinary::play(stage, 200)
@@ -125,6 +133,45 @@ static SCENES: &[Scene] = &[
     default("fill-160", "Offline queues, 160 in flight", |stage| {
         offline(stage, fill_160(stage.settings))
     }),
+    long("long-queue", "One long queue", |stage| {
+        long_queues::fill_and_drain(stage, None)
+    }),
+    long("long-expiry", "One long queue, with expiry", |stage| {
+        long_queues::fill_and_drain(stage, Some(86_400))
+    }),
+    long(
+        "long-end",
+        "A long queue's session ends",
+        long_queues::end_session,
+    ),
+    long(
+        "long-expire",
+        "Messages expire inside a long queue",
+        long_queues::expire_inside,
+    ),
+    long(
+        "broadcasts",
+        "Many broadcasts",
+        long_queues::many_broadcasts,
+    ),
+    long(
+        "broadcast-offline",
+        "Large broadcast, offline sessions",
+        long_queues::large_broadcast,
+    ),
+    Scene {
+        queue_max: 1_000,
+        ..default(
+            "broadcast-limited",
+            "Large broadcast, queues with a limit",
+            long_queues::large_broadcast,
+        )
+    },
+    default(
+        "broadcast-connected",
+        "Large broadcast, connected sessions",
+        long_queues::connected_broadcast,
+    ),
     Scene {
         tls: Some(Tls::LargeFleet),
         ..failover(default(
@@ -247,6 +294,7 @@ const fn one(name: &'static str, title: &'static str, play: Play) -> Scene {
         title,
         nodes: 1,
         queue_max: LARGE_QUEUE,
+        has_long_queues: false,
         part: Part::OneNode,
         has_peers: true,
         has_slow_flushes: false,
@@ -292,6 +340,13 @@ const fn default(name: &'static str, title: &'static str, play: Play) -> Scene {
 const fn slow(name: &'static str, title: &'static str, play: Play) -> Scene {
     Scene {
         has_slow_flushes: true,
+        ..default(name, title, play)
+    }
+}
+
+const fn long(name: &'static str, title: &'static str, play: Play) -> Scene {
+    Scene {
+        has_long_queues: true,
         ..default(name, title, play)
     }
 }
@@ -357,11 +412,16 @@ impl Scene {
                 security.map(|security| security.files),
             )
         } else {
+            let (queue_max, more) = if self.has_long_queues && program.is_base {
+                (100 * LARGE_QUEUE, format!("{ADDONS}{LARGE_BYTES}"))
+            } else {
+                (self.queue_max, ADDONS.to_owned())
+            };
             let program = Program::at(program.kind.name(), program.path.clone())?;
             let shape = nodes::Shape {
                 nodes: self.nodes,
-                queue_max: self.queue_max,
-                more: ADDONS,
+                queue_max,
+                more: &more,
                 slow_flush: slow_flush.as_ref(),
                 link_proxy: self
                     .has_delayed_links

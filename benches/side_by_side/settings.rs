@@ -32,6 +32,8 @@
 //! - `_SHARED`: publishers to a shared subscription with ten members
 //! - `_RETAINED`: retained messages
 //! - `_SESSIONS`, `_MESSAGES`: offline sessions, and messages for each
+//! - `_LONG_QUEUE`: messages in the long queue
+//! - `_RECIPIENTS`: offline sessions of the large broadcast
 //! - `_LOAD_THREADS`: threads of the load generator
 
 use std::net::IpAddr;
@@ -91,6 +93,8 @@ pub(crate) struct Settings {
     /// Offline sessions, and messages for each.
     pub sessions: usize,
     pub messages: usize,
+    pub long_queue: usize,
+    pub recipients: usize,
     pub payload_bytes: usize,
     pub warm_up: Duration,
     pub measure: Duration,
@@ -144,6 +148,8 @@ impl Settings {
             retained: number("RETAINED", pick(100_000, 2_000))?,
             sessions: number("SESSIONS", pick(100, 10))?,
             messages: number("MESSAGES", pick(1_000, 200))?,
+            long_queue: number("LONG_QUEUE", pick(5_000_000, 5_000))?,
+            recipients: number("RECIPIENTS", pick(100_000, 200))?,
             payload_bytes: 64,
             warm_up: Duration::from_millis(pick(500, 300)),
             measure: Duration::from_secs(u64::try_from(number("MEASURE_S", pick(2, 1))?)?),

@@ -2,6 +2,8 @@
 //! nothing per client or message, and have limits that no scene reaches.
 
 use super::program::Kind;
+pub(crate) use crate::common::nodes::DEFAULT_QUEUE;
+use crate::common::nodes::queue_size_element;
 use crate::side_by_side::part::Part;
 
 pub(crate) fn file_name(kind: Kind) -> &'static str {
@@ -16,7 +18,7 @@ pub(crate) fn file_name(kind: Kind) -> &'static str {
 pub(crate) fn summary(kind: Kind, part: Part) -> &'static str {
     match kind {
         Kind::Troupemq if part == Part::Defaults => {
-            "default settings with all four add-on topics enabled. Only the backlog has a larger queue. It acknowledges a \
+            "default settings with all four add-on topics enabled. A base gets high limits where queues are long. It acknowledges a \
              stored message after a majority of the nodes has flushed it to disk"
         }
         Kind::Troupemq => {
@@ -38,8 +40,6 @@ pub(crate) fn summary(kind: Kind, part: Part) -> &'static str {
 
 /// A queue size of TroupeMQ that no scene reaches.
 pub(crate) const LARGE_QUEUE: usize = 1_000_000;
-/// TroupeMQ's default queue size.
-pub(crate) const DEFAULT_QUEUE: usize = 1_000;
 
 /// All four add-on topics.
 pub(crate) const ADDONS: &str = "    <mqtt-addons>
@@ -66,6 +66,7 @@ pub(crate) fn troupemq(
     queue_max: usize,
     Feature { listener, sections }: &Feature<'_>,
 ) -> String {
+    let queue_size = queue_size_element(queue_max);
     format!(
         "<hivemq>
     <listeners>
@@ -78,7 +79,7 @@ pub(crate) fn troupemq(
     <http><port>{http_port}</port><bind-address>127.0.0.1</bind-address></http>
     <mqtt>
         <receive-maximum><server-receive-maximum>100</server-receive-maximum></receive-maximum>
-        <queued-messages><max-queue-size>{queue_max}</max-queue-size></queued-messages>
+        <queued-messages>{queue_size}</queued-messages>
     </mqtt>
     <persistence><mode>file</mode></persistence>
     <event-log><enabled>false</enabled></event-log>
