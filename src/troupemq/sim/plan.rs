@@ -55,10 +55,13 @@ pub(crate) enum Feature {
     LowMemory,
     /// Slow persistent sessions fetch large retained messages.
     Firmware,
+    /// Enough sleeping devices have the same filters that they share backlogs. Some of their
+    /// sessions end or are purged.
+    Fleet,
 }
 
 impl Feature {
-    pub(crate) const ALL: [Self; 19] = [
+    pub(crate) const ALL: [Self; 20] = [
         Self::Probes,
         Self::Devices,
         Self::Retained,
@@ -78,9 +81,10 @@ impl Feature {
         Self::Restore,
         Self::Zones,
         Self::Firmware,
+        Self::Fleet,
     ];
 
-    /// These are drawn only together with short queues.
+    /// These fill queues or take their room. They are drawn with short or unlimited queues.
     const AT_LIMITS: [Self; 5] = [
         Self::AbandonedSessions,
         Self::LaggingSubscribers,
@@ -103,7 +107,8 @@ pub(crate) enum Schedule {
 /// The settings of `<queued-messages>`.
 #[derive(Debug, Clone)]
 pub(crate) struct QueueLimits {
-    pub messages_max: u32,
+    /// `None` for the default, with which queues are unlimited and have no strategy.
+    pub messages_max: Option<u32>,
     pub strategy: &'static str,
     pub grace_period_s: u32,
     pub in_flight_max: Option<u16>,
@@ -138,7 +143,7 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
-    /// A plan with the default limits, which injects its faults in turn.
+    /// A plan with the default settings, which injects its faults in turn.
     pub(crate) fn fixed(features: &[Feature], faults: &[Fault], pause_ms: u64) -> Self {
         Self {
             shards: SHARDS,
@@ -148,7 +153,7 @@ impl Plan {
             pause_ms,
             flush_ms: 0,
             queues: QueueLimits {
-                messages_max: 1_000,
+                messages_max: None,
                 strategy: "discard",
                 grace_period_s: 0,
                 in_flight_max: None,
@@ -174,32 +179,76 @@ impl Plan {
         let mut plan = Self::fixed(&features, &faults, rng.random_range(1_500..4_000));
         plan.schedule = Schedule::Random;
         plan.flush_ms = one_of(rng, &[0, 0, 5, 10, 25, 60]);
-        plan.queues.messages_max = one_of(rng, &[1_000, 1_000, 200, 40]);
-        plan.queues.strategy = one_of(rng, STRATEGIES);
+        if rng.random_ratio(1, 4) {
+            plan.queues.messages_max = Some(one_of(rng, &[1_000, 200, 40]));
+        }
         plan.queues.grace_period_s = one_of(rng, &[0, 0, 10, 300]);
         plan.queues.in_flight_max = one_of(rng, &[None, None, Some(10)]);
         plan.expiry_one_in = one_of(rng, &[3, 12, 12]);
         plan.large_one_in = one_of(rng, &[None, Some(40), Some(40), Some(5)]);
         plan.abandon_one_in = one_of(rng, &[4, 25, 25]);
-        if rng.random_ratio(1, 3) {
+        let is_at_limits = rng.random_ratio(1, 3);
+        if is_at_limits {
             let features = Feature::AT_LIMITS.into_iter();
             let features: Vec<Feature> = features.filter(|_| rng.random_ratio(2, 3)).collect();
             plan = plan.at_limits(&features, one_of(rng, &[0, 10, 30, 30, 300]));
+            if rng.random() {
+                plan.queues.messages_max = None;
+            }
+        }
+        if !plan.is_unlimited() {
+            plan.queues.strategy = one_of(rng, STRATEGIES);
+            // Only unlimited queues share backlogs.
+            plan.features.remove(&Feature::Fleet);
         }
         // The oracle knows only this release's rules for a full queue.
-        plan.is_upgrade = !plan.may_fill_queues() && rng.random();
+        plan.is_upgrade = !is_at_limits && !plan.may_fill_queues() && rng.random();
         plan
     }
 
-    /// Adds features that need short queues.
+    /// Like `draw`, with a fleet, unlimited queues and few other clients, so that a run is cheap.
+    pub(crate) fn draw_fleet(rng: &mut StdRng) -> Self {
+        let mut plan = Self {
+            features: [Feature::Fleet].into(),
+            volume_bytes: None,
+            large_one_in: one_of(rng, &[None, None, None, Some(20)]),
+            is_upgrade: rng.random_ratio(1, 3),
+            sleep_ms: 2_000..=one_of(rng, &[4_000, 10_000]),
+            ..Self::draw(rng)
+        };
+        plan.queues.messages_max = None;
+        plan.queues.strategy = "discard";
+        for (feature, one_in) in [(Feature::Segments, 2), (Feature::Restore, 5)] {
+            plan.features
+                .extend(rng.random_ratio(1, one_in).then_some(feature));
+        }
+        plan
+    }
+
+    /// Adds features that fill queues or take their room, and makes the queues short.
     pub(crate) fn at_limits(mut self, features: &[Feature], grace_period_s: u32) -> Self {
         self.features.extend(features);
-        self.queues.messages_max = 40;
+        self.queues.messages_max = Some(40);
         self.queues.grace_period_s = grace_period_s;
         if self.has(Feature::LowSpace) {
             self.volume_bytes = Some(3 * 1024 * MIB);
         }
         self
+    }
+
+    /// Returns to the default, with which queues are unlimited.
+    pub(crate) fn unlimited(mut self) -> Self {
+        self.queues.messages_max = None;
+        self
+    }
+
+    pub(crate) fn is_unlimited(&self) -> bool {
+        self.queues.messages_max.is_none()
+    }
+
+    /// Whether the disks or the memory may be too small for the queues.
+    pub(crate) fn may_lack_room(&self) -> bool {
+        self.volume_bytes.is_some() || self.has(Feature::LowMemory)
     }
 
     pub(crate) fn disk_reserve_bytes(&self) -> Option<u64> {
@@ -223,10 +272,10 @@ impl Plan {
         })
     }
 
-    /// Whether a stored queue may be full. Otherwise a dropped message is a failure, even if it is
-    /// reported.
+    /// Whether a stored queue may reach a limit of its own. Otherwise an acknowledged message that
+    /// it drops is a failure, even if it is reported.
     pub(crate) fn may_fill_queues(&self) -> bool {
-        self.queues.has_small_budgets || self.queues.messages_max < 1_000
+        self.queues.has_small_budgets || self.queues.messages_max.is_some_and(|max| max < 1_000)
     }
 
     /// Whether a session or shared subscription may have dropped an acknowledged message in a run
@@ -235,7 +284,7 @@ impl Plan {
     pub(crate) fn may_have_dropped(&self, run_ms: u64) -> bool {
         let is_in_grace_period = run_ms < u64::from(self.queues.grace_period_s) * 1_000
             && !self.queues.has_small_budgets
-            && !self.has(Feature::LowSpace)
+            && !self.may_lack_room()
             && !self.steps_clocks();
         self.may_fill_queues() && !is_in_grace_period && self.queues.strategy != "reject"
     }
@@ -277,6 +326,7 @@ mod tests {
         let upgrades = drawn.iter().filter(|plan| plan.is_upgrade);
         let have_grace: BTreeSet<bool> = upgrades.map(|it| it.queues.grace_period_s > 0).collect();
         assert_eq!(have_grace.len(), 2);
+        assert!(drawn.iter().filter(|plan| plan.is_unlimited()).count() > 50);
         for feature in &features {
             let with = || drawn.iter().filter(|plan| plan.has(*feature));
             for other in &features {

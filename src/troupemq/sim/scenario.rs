@@ -76,6 +76,10 @@ pub enum Scenario {
     /// The cluster reaches its memory mark or passes it, or one node is short of memory. The seed
     /// draws the strategy.
     LowMemory,
+    /// Sleeping devices share backlogs. The seed draws the faults, a restore and an upgrade.
+    Fleets,
+    /// Unlimited queues grow while space and memory get low.
+    LowRoom,
 }
 
 impl Scenario {
@@ -135,6 +139,7 @@ impl Scenario {
                 // Reports on `$dropped` carry the payload, and must fit into the watcher's queue. So
                 // the payloads are limited, and no crash leaves the watcher offline.
                 let mut plan = fixed(&[SlowSubscribers], &[Transfer, Blip], 3_000);
+                plan.queues.messages_max = Some(1_000);
                 plan.queues.has_small_budgets = true;
                 plan.large_one_in = Some(1);
                 plan.padding_bytes_max = 30_000;
@@ -232,9 +237,15 @@ impl Scenario {
             Self::LowMemory => {
                 let mut plan = fixed(&[Devices, Retained, Visitors], &[Transfer, Crash], 20_000)
                     .at_limits(&[AbandonedSessions, LowMemory], 10);
-                plan.queues.messages_max = 200;
+                plan.queues.messages_max = Some(200);
                 plan.queues.strategy = one_of(rng, STRATEGIES);
                 plan
+            }
+            Self::Fleets => Plan::draw_fleet(rng),
+            Self::LowRoom => {
+                let features = [AbandonedSessions, LaggingSubscribers, LowSpace, LowMemory];
+                let plan = fixed(&[Fleet], &[Transfer, Crash], 20_000);
+                plan.at_limits(&features, 10).unlimited()
             }
             Self::Upgrade => {
                 let mut plan = fixed(&[Presence], &[CrashOfNext], 3_000);

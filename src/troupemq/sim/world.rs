@@ -95,7 +95,10 @@ impl World {
         panics::record();
         let plan = Rc::new(plan);
         fault_injection::exempt_from_queue_limit(
-            if plan.is_drawn() || plan.queues.messages_max < 1_000 {
+            if plan.is_drawn()
+                || plan.may_lack_room()
+                || plan.queues.messages_max.is_some_and(|max| max < 1_000)
+            {
                 workload::WATCHERS
             } else {
                 &[]
@@ -211,6 +214,8 @@ impl World {
         while self.now_ms < chaos_ends_ms && self.oracle.failure.is_none() {
             if self.now_ms > chaos_begins_ms {
                 self.faults();
+                self.upgrade_due(chaos_ends_ms - chaos_ms * 3 / 4);
+                self.purge_due();
             }
             restore.iter_mut().for_each(|it| it.step(self));
             self.step();
@@ -583,7 +588,7 @@ impl World {
         {
             self.oracle.majority_restarts(self.now_ms);
         }
-        if self.plan.may_fill_queues() {
+        if self.plan.may_fill_queues() || self.plan.may_lack_room() {
             self.sample_queues();
         }
         if self.plan.has(Feature::LowMemory) {
@@ -642,11 +647,6 @@ impl World {
             if let Some(is_ready) = node.has_memory_to_be_ready() {
                 self.oracle
                     .check_admission(node.index, is_ready, self.now_ms);
-            }
-        }
-        if self.is_healthy() {
-            for client in self.clients.iter().filter(|it| it.is_online()) {
-                self.oracle.client_served(client.index, self.now_ms);
             }
         }
     }

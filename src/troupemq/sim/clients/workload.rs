@@ -7,6 +7,7 @@ use rand::rngs::StdRng;
 
 use crate::mqtt::QoS::{self, AtLeastOnce, ExactlyOnce};
 
+use crate::sim::clients::fleet;
 use crate::sim::plan::{Feature, Plan};
 
 /// What a client does besides subscribing and publishing.
@@ -112,8 +113,8 @@ pub(crate) const BY_TOPIC: &str = "by-topic";
 /// The sessions whose checks need every message, so that the drawn queue limit must not apply.
 pub(crate) const WATCHERS: &[&str] = &["events", "wills", "values", "late-values"];
 
-/// A client with one subscription, whose replicated queue may end. It always connects with Clean
-/// Start.
+/// A client with one subscription, whose replicated queue may end or be purged. Unless it is
+/// persistent, it always connects with Clean Start.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct EndingQueue {
     pub session_expiry_s: u32,
@@ -139,7 +140,7 @@ pub(crate) fn probe_topic(number: usize) -> String {
     format!("p/{number}")
 }
 
-fn persistent(id: &str, filters: &[(&str, QoS)]) -> Profile {
+pub(super) fn persistent(id: &str, filters: &[(&str, QoS)]) -> Profile {
     Profile {
         id: id.to_owned(),
         tenant: None,
@@ -200,7 +201,7 @@ pub(crate) fn profiles(plan: &Plan, nodes: usize, rng: &mut StdRng) -> Vec<Profi
         persistent("all-1", &[("t/+/0", AtLeastOnce), ("t/#", AtLeastOnce)]),
         persistent("g-1", &[("$share/g/t/#", ExactlyOnce)]),
         persistent("g-2", &[("$share/g/t/#", ExactlyOnce)]),
-        // Each has one topic, so that its queue stays below the limit.
+        // Each has one topic, so that its queue stays below a limit of 1,000.
         sleeper("sleeper-1", ("t/pub-0/0", AtLeastOnce)),
         sleeper("sleeper-2", ("t/pub-0/1", ExactlyOnce)),
     ];
@@ -303,6 +304,9 @@ pub(crate) fn profiles(plan: &Plan, nodes: usize, rng: &mut StdRng) -> Vec<Profi
             all[0].filters.push(("$dropped/f/#".into(), AtLeastOnce));
         }
         all.extend(firmware(plan));
+    }
+    if plan.has(Feature::Fleet) {
+        all.extend(fleet::profiles(plan));
     }
     for profile in &mut all {
         profile.deletes = profile.retain && plan.has(Feature::Deletions);

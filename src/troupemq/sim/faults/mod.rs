@@ -2,6 +2,7 @@
 
 mod damage;
 mod degradation;
+mod fleet;
 mod kind;
 mod low_memory;
 mod low_space;

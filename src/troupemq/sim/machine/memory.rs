@@ -18,8 +18,7 @@ const IDLE_BYTES: u64 = 40 * MIB;
 pub(crate) enum Pressure {
     /// Sessions fill all nodes to the mark.
     AtMark,
-    /// Queues have also taken the room above the mark, except what is kept for connected
-    /// subscribers and grace periods.
+    /// Queues have also taken all the room above the mark.
     AboveMark,
     /// Something that is not counted leaves this node 2 % of its memory.
     OnNode(usize),
@@ -38,8 +37,7 @@ impl Memory {
         match *self.0.lock() {
             Some(Pressure::AtMark) => stored.sessions += MARK_BYTES,
             Some(Pressure::AboveMark) => {
-                // The run's own state is part of this, or large files would use up the kept room.
-                stored.queues += (84 * MIB).saturating_sub(stored.total());
+                stored.queues += LIMIT_BYTES / 8;
                 stored.sessions += MARK_BYTES;
             }
             Some(Pressure::OnNode(short)) if short == node => other_bytes = LIMIT_BYTES / 100 * 98,

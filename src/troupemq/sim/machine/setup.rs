@@ -57,6 +57,9 @@ fn file(plan: &Plan) -> String {
         in_flight_max,
         ..
     } = plan.queues;
+    let limit = messages_max.map_or_else(String::new, |max| {
+        format!("<max-queue-size>{max}</max-queue-size><strategy>{strategy}</strategy>")
+    });
     let window = in_flight_max.map_or_else(String::new, |max| {
         format!("<max-in-flight>{max}</max-in-flight>")
     });
@@ -83,8 +86,7 @@ fn file(plan: &Plan) -> String {
            <listeners>{listeners}</listeners>
            <mqtt>
              <queued-messages>
-               <max-queue-size>{messages_max}</max-queue-size>
-               <strategy>{strategy}</strategy>
+               {limit}
                <grace-period>{grace_period_s}</grace-period>
                {window}
              </queued-messages>

@@ -105,7 +105,7 @@ impl Accounts {
         if let Some(account) = self
             .accounts
             .get_mut(&client)
-            .filter(|_| queue_of(profile).0 == profile.id)
+            .filter(|_| !profile.persistent && queue_of(profile).0 == profile.id)
         {
             account.clean_start_ms = now_ms;
             account.end_periods(now_ms);

@@ -1,6 +1,6 @@
 //! Checks the grace period. During it, a queue takes messages while the cluster has room, and none
 //! that it took is removed. Afterwards the queue counts as full, and its messages beyond
-//! `max-queue-size` stay until the room is needed.
+//! `max-queue-size` stay.
 //!
 //! The checks use what a user sees: acknowledgements, reports on `$dropped`, and the lengths of the
 //! queues. That does not show exactly when a period began. So a drop is judged by the earliest
@@ -13,13 +13,13 @@ use troupemq_core::signal::shortage::Shortage;
 
 use super::Published;
 use super::lifetime::Lifetimes;
-use super::shortages::{REACTION_MS, Shortages};
+use super::shortages::Shortages;
 use crate::sim::clients::workload::{BY_PUBLISHER, BY_TOPIC, Profile};
 use crate::sim::plan::QueueLimits;
 
 /// Whether a value of `hmq-drop-reason` names a lack of room.
 pub(super) fn is_for_room(reason: &str) -> bool {
-    [Shortage::Disk, Shortage::Memory, Shortage::GraceEnded]
+    [Shortage::Disk, Shortage::Memory]
         .iter()
         .any(|it| it.text() == reason)
 }
@@ -111,13 +111,16 @@ impl Graces {
         now_ms: u64,
     ) -> Result<bool, String> {
         let period_ms = self.period_ms();
-        let limit = self.limits.messages_max as usize;
+        let limit = self
+            .limits
+            .messages_max
+            .map_or(usize::MAX, |max| max as usize);
         let Some(queue) = self.queues.get_mut(name) else {
             return Ok(false);
         };
         // A queue that has passed its limit keeps its period until it is this short. A subscriber
         // that leaves with a longer one may have used a part of the period already.
-        let is_short = view.messages * 4 <= limit * 3;
+        let is_short = view.messages * 4 <= limit.saturating_mul(3);
         if view.is_connected && is_short && view.as_of_ms > queue.earliest_ms {
             let former_ms = std::mem::replace(&mut queue.earliest_ms, view.as_of_ms);
             if period_ms > 0 && now_ms >= earliest_end_ms(former_ms, period_ms, clocks) {
@@ -150,30 +153,20 @@ impl Graces {
                 "{name} has grown from {messages_max} to {messages} messages after its grace period"
             ));
         }
-        let needed_ms = shortages.at_reserve_ms().map(|at_ms| at_ms.max(end_ms));
-        if !view.is_connected
-            && messages > limit
-            && needed_ms.is_some_and(|at_ms| now_ms >= at_ms + REACTION_MS)
-        {
-            return Err(format!(
-                "{name} keeps {messages} messages after its grace period, although the room is needed"
-            ));
-        }
         Ok(messages_max > limit)
     }
 
-    /// Checks the report of a full queue or a lack of room. Returns true if the queue had certainly
-    /// taken the message.
+    /// Checks the report of a full queue or a lack of room.
     pub(super) fn dropped(
         &self,
         published: &Published,
         (name, reason): (&str, &str),
         (shortages, clocks): (&Shortages, &Lifetimes),
         now_ms: u64,
-    ) -> Result<bool, String> {
+    ) -> Result<(), String> {
         let is_for_room = is_for_room(reason);
         let Some(queue) = self.queues.get(name) else {
-            return Ok(false);
+            return Ok(());
         };
         let period_ms = self.period_ms();
         let may_be_over = |from_ms, to_ms| {
@@ -202,22 +195,17 @@ impl Graces {
                 && !may_be_over(sent_ms, *acked_ms)
                 && !shortages.may_be_short(sent_ms, *acked_ms)
         });
-        let is_refused = is_for_room && reason != Shortage::GraceEnded.text() && taken_ms.is_none();
+        let is_refused = is_for_room && taken_ms.is_none();
         if !may_be_over(sent_ms, now_ms) && !is_refused {
             return Err(format!(
                 "was dropped for {name} during its grace period: {reason}"
             ));
         }
-        let Some(taken_ms) = taken_ms else {
-            return Ok(false);
-        };
         // With this strategy, a new message displaces an old one from a full queue.
-        if self.limits.strategy != "discard-oldest" && !shortages.may_be_short(taken_ms, now_ms) {
-            return Err(format!(
-                "was removed from {name}, although the room was not needed"
-            ));
+        if taken_ms.is_some() && self.limits.strategy != "discard-oldest" {
+            return Err(format!("was removed from {name}, which had taken it"));
         }
-        Ok(true)
+        Ok(())
     }
 }
 

@@ -3,44 +3,33 @@
 //! - At the mark, or while one node is short, new persistent sessions and retained topics are refused.
 //! - Known devices, clean sessions and messages go on. A node that is short refuses its own new
 //!   clients and is not ready.
-//! - Above the mark, a queue drops new messages once it has been offline for its grace period.
+//! - Once the room above the mark is used up, an offline queue does not grow. One with a limit drops
+//!   new messages, and an unlimited one refuses them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use super::shortages::REACTION_MS;
 use super::{Oracle, Published, QueueView};
-use crate::sim::clients::workload::{Profile, STATUS_PREFIX, WATCHERS};
+use crate::sim::clients::workload::{STATUS_PREFIX, WATCHERS};
 use crate::sim::machine::memory::Pressure;
 use crate::sim::plan::Feature;
-
-/// Without a grace period, a queue counts as abandoned after this long.
-const ABANDONED_AFTER_MS: u64 = 300_000;
 
 #[derive(Default)]
 pub(super) struct LowMemory {
     /// When each client sent its last CONNECT.
     connect_ms: BTreeMap<usize, u64>,
+    /// The clients that have a connection.
+    pub online: BTreeSet<usize>,
     /// By client id or full shared subscription.
     queues: BTreeMap<String, Queue>,
 }
 
 #[derive(Default)]
 struct Queue {
-    /// The last time at which it certainly had a subscriber.
-    served_ms: u64,
-    /// The earlier periods in which it may have had none.
-    absences_ms: Vec<(u64, u64)>,
     /// The last time at which its shard may have had it as connected.
     connected_ms: u64,
-    /// Its length when it was certainly abandoned and had no room.
+    /// Its length when it was certainly offline and had no room.
     final_messages: Option<usize>,
-}
-
-fn queue_name(profile: &Profile) -> &str {
-    let shared = profile
-        .filters
-        .first()
-        .filter(|it| it.0.starts_with("$share/"));
-    shared.map_or(&profile.id, |(filter, _)| filter)
 }
 
 impl Oracle {
@@ -132,8 +121,18 @@ impl Oracle {
         {
             return;
         }
+        // With a limit, offline queues alone refuse a message. The topics `t/` have connected
+        // subscribers too, whose queues refuse only above 1 MiB.
+        let may_meet_full_queue = self.plan.is_unlimited()
+            || !published.topic.starts_with("t/")
+            || self.plan.large_one_in.is_some()
+            || self.shortages.unhealthy_ms + REACTION_MS >= sent_ms;
         if self.shortages.pressures(sent_ms, now_ms).next().is_some() && self.may_grow(published) {
             self.coverage.hit("retained messages refused for memory");
+        } else if may_meet_full_queue && self.may_lack_queue_memory(sent_ms, now_ms) {
+            self.coverage.hit("messages refused for full queues");
+        } else if self.plan.is_unlimited() && self.shortages.may_lack_space(sent_ms, now_ms) {
+            self.coverage.hit("messages refused at low space");
         } else {
             self.fail(format!("m{message} was refused, but there was room"));
         }
@@ -155,23 +154,6 @@ impl Oracle {
                 || !values.any(is_earlier))
     }
 
-    fn abandoned_after_ms(&self) -> u64 {
-        match self.plan.queues.grace_period_s {
-            0 => ABANDONED_AFTER_MS,
-            seconds => u64::from(seconds) * 1_000,
-        }
-    }
-
-    /// Records that a client is connected to a healthy cluster.
-    pub(crate) fn client_served(&mut self, client: usize, now_ms: u64) {
-        let name = queue_name(&self.profiles[client]);
-        let queue = self.low_memory.queues.entry(name.to_owned()).or_default();
-        let from_ms = std::mem::replace(&mut queue.served_ms, now_ms);
-        if now_ms > from_ms + 1_000 {
-            queue.absences_ms.push((from_ms, now_ms));
-        }
-    }
-
     /// Checks a report with the reason Memory Full.
     pub(super) fn check_memory_drop(
         &mut self,
@@ -183,39 +165,39 @@ impl Oracle {
         if self.shortages.may_need_short_node(sent_ms, now_ms) {
             return Ok(());
         }
-        if !(self.shortages.pressures(sent_ms, now_ms)).any(|it| it == Pressure::AboveMark) {
+        if !self.may_lack_queue_memory(sent_ms, now_ms) {
             return Err(format!(
                 "m{message} was dropped for {name}, but there was memory"
             ));
         }
-        let after_ms = self.abandoned_after_ms();
-        let is_long = |(from_ms, to_ms): (u64, u64)| {
-            let error_ms = self.lifetimes.error_ms(from_ms, after_ms);
-            to_ms >= sent_ms && to_ms + error_ms >= from_ms + after_ms
-        };
-        let may_be_abandoned = self.low_memory.queues.get(name).is_none_or(|queue| {
-            let earlier = queue.absences_ms.iter().copied();
-            earlier.chain([(queue.served_ms, now_ms)]).any(is_long)
-        });
-        if !may_be_abandoned {
+        let was_connected = (self.profiles.iter().position(|it| it.id == name))
+            .filter(|client| self.low_memory.online.contains(client))
+            .is_some_and(|client| {
+                self.connect_ms(client).max(self.shortages.unhealthy_ms) + REACTION_MS < sent_ms
+            });
+        // A connected subscriber's queue may hold 1 MiB, which only large messages exceed.
+        if was_connected && self.plan.large_one_in.is_none() && !self.plan.has(Feature::Firmware) {
             return Err(format!(
-                "m{message} was dropped for {name}, which was not abandoned"
+                "m{message} was dropped for {name}, which was connected"
             ));
         }
-        self.coverage.hit("messages dropped for abandoned queues");
+        self.coverage.hit("messages dropped for offline queues");
         Ok(())
     }
 
-    /// Checks that an abandoned session's queue does not grow without room.
-    pub(super) fn check_abandoned(&mut self, name: &str, view: QueueView, now_ms: u64) {
-        let after_ms = self.abandoned_after_ms();
+    fn may_lack_queue_memory(&self, from_ms: u64, to_ms: u64) -> bool {
+        (self.shortages.pressures(from_ms, to_ms)).any(|it| it == Pressure::AboveMark)
+    }
+
+    /// Checks that an offline session's queue does not grow without room.
+    pub(super) fn check_offline_queue(&mut self, name: &str, view: QueueView, now_ms: u64) {
         let queue = self.low_memory.queues.entry(name.to_owned()).or_default();
         if view.is_connected {
             queue.connected_ms = now_ms;
         }
         let since_ms = queue.connected_ms.max(self.shortages.unhealthy_ms);
         // The table of presence takes the place of a queue.
-        if now_ms < since_ms + after_ms + self.lifetimes.error_ms(since_ms, after_ms)
+        if now_ms < since_ms + REACTION_MS
             || self.shortages.known_pressure(now_ms) != Some(Pressure::AboveMark)
             || name.starts_with("presence")
             || WATCHERS.contains(&name)
@@ -227,10 +209,9 @@ impl Oracle {
         let messages = view.messages;
         if messages > before {
             self.fail(format!(
-                "the abandoned {name} has grown from {before} to {messages} messages"
+                "the offline {name} has grown from {before} to {messages} messages"
             ));
         }
-        self.coverage
-            .hit("samples of abandoned queues without room");
+        self.coverage.hit("samples of offline queues without room");
     }
 }

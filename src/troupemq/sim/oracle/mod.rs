@@ -2,7 +2,7 @@
 //!
 //! Each invariant has its own file: `delivery` (at least once, exactly once, order), `accounts`,
 //! `expired`, `lifetime`, `retained`, `last_value`, `will`, `availability`, `lifecycle`, `presence`,
-//! `cluster_events`, `key_order`, `tenants`, `responsiveness`, `grace`, `backpressure` and
+//! `cluster_events`, `key_order`, `queue_order`, `tenants`, `responsiveness`, `grace`, `backpressure` and
 //! `low_memory`. Checks that need an idle system, such as that no acknowledged message is missing, are in the `at_rest`
 //! functions.
 
@@ -21,6 +21,7 @@ mod lifetime;
 pub(super) mod losses;
 mod low_memory;
 mod presence;
+mod queue_order;
 pub(super) mod refusals;
 pub(super) mod removals;
 pub(super) mod replica_checks;
@@ -41,10 +42,10 @@ use troupemq_core::signal::DropReason;
 use troupemq_core::signal::removal::RemovalReason;
 use troupemq_core::signal::shortage::Shortage;
 
-use crate::sim::clients::payload;
 use crate::sim::clients::workload::{
     GATEWAY_PREFIX, LONE_SUBSCRIBER, Profile, RACE_PREFIX, STATUS_PREFIX,
 };
+use crate::sim::clients::{fleet, payload};
 use crate::sim::coverage::Coverage;
 use crate::sim::oracle::losses::Loss;
 use crate::sim::oracle::removals::{RemovalKey, Removed};
@@ -66,6 +67,7 @@ use lifecycle::Lifecycles;
 use lifetime::Lifetimes;
 use low_memory::LowMemory;
 use presence::Presences;
+use queue_order::QueueOrders;
 pub(crate) use responsiveness::Request;
 use responsiveness::Responsiveness;
 use retained::Retained;
@@ -130,6 +132,7 @@ pub(crate) struct Oracle {
     deliveries: Deliveries,
     expiries: Expiries,
     key_orders: KeyOrders,
+    queue_orders: QueueOrders,
     retained: Retained,
     last_values: LastValues,
     wills: Wills,
@@ -165,6 +168,7 @@ impl Oracle {
             deliveries: Deliveries::new(&profiles),
             expiries: Expiries::default(),
             key_orders: KeyOrders::default(),
+            queue_orders: QueueOrders::default(),
             retained: Retained::new(profiles.len(), nodes),
             last_values: LastValues::default(),
             wills: Wills::default(),
@@ -229,9 +233,12 @@ impl Oracle {
             if code == ReasonCode::QuotaExceeded {
                 self.check_refused_message(message, now_ms);
             }
-            // A full queue that rejects a message does not keep it from the other subscribers.
-            let may_be_partial =
-                self.plan.may_fill_queues() && self.plan.queues.strategy == "reject";
+            // A full queue that refuses a message does not keep it from the other subscribers.
+            let may_be_partial = if self.plan.is_unlimited() {
+                self.plan.may_lack_room() && self.messages[message].qos == QoS::AtLeastOnce
+            } else {
+                self.plan.may_fill_queues() && self.plan.queues.strategy == "reject"
+            };
             if code == ReasonCode::QuotaExceeded
                 && !may_be_partial
                 && self.messages[message].sends == 1
@@ -366,6 +373,7 @@ impl Oracle {
         } else {
             self.check_new_session(client);
         }
+        self.low_memory.online.insert(client);
         self.lifecycles.connected(client);
         self.wills.connected(will);
     }
@@ -389,6 +397,7 @@ impl Oracle {
         if profile.id == LONE_SUBSCRIBER || (is_gateway && how == Ending::Disconnect) {
             self.backpressure.disturbed(now_ms);
         }
+        self.low_memory.online.remove(&client);
         self.wills.ended(will, how, now_ms);
         self.retained.left(client);
         self.last_values.left(client);
@@ -526,7 +535,9 @@ impl Oracle {
         now_ms: u64,
     ) {
         self.shortages.sample(is_healthy, now_ms);
-        let limit = self.plan.queues.messages_max;
+        let Some(limit) = self.plan.queues.messages_max else {
+            return;
+        };
         for (name, view) in views {
             let conditions = (&self.shortages, &self.lifetimes);
             match self.graces.sample(name, *view, conditions, now_ms) {
@@ -540,7 +551,7 @@ impl Oracle {
                 self.coverage
                     .hit("samples of queues beyond their limits at the disk reserve");
             }
-            self.check_abandoned(name, *view, now_ms);
+            self.check_offline_queue(name, *view, now_ms);
             if name == LONE_SUBSCRIBER {
                 self.backpressure
                     .sample(*view, limit, &self.shortages, now_ms);
@@ -744,13 +755,9 @@ impl Oracle {
         // The checks of the grace period know no limit in bytes.
         if !self.plan.queues.has_small_budgets {
             let conditions = (&self.shortages, &self.lifetimes);
-            let was_taken =
-                (self
-                    .graces
-                    .dropped(published, (receiver, reason), conditions, now_ms))
+            self.graces
+                .dropped(published, (receiver, reason), conditions, now_ms)
                 .map_err(|what| format!("m{message} {what}"))?;
-            self.coverage
-                .add("messages removed after a grace period", was_taken.into());
         }
         Ok(())
     }
@@ -854,6 +861,10 @@ impl Oracle {
             .delivered(&self.messages, client, message, publish.qos, packet_id)?
         {
             self.coverage.hit("messages delivered again");
+        } else if fleet::is_member(&self.profiles[client]) && publish.qos != QoS::AtMostOnce {
+            self.coverage.hit("messages delivered to the fleet");
+            self.queue_orders
+                .delivered(&self.messages, (client, publish.qos), message)?;
         }
         publish
             .properties

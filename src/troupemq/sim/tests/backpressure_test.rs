@@ -12,7 +12,7 @@ use crate::sim::world::World;
 fn with_short_queues(features: &[Feature]) -> World {
     let mut plan = Plan::fixed(features, &[], 0);
     plan.shards = 1;
-    plan.queues.messages_max = 40;
+    plan.queues.messages_max = Some(40);
     plan.queues.in_flight_max = Some(1);
     let mut world = World::with_plan(1, plan, &Options::default());
     for node in &mut world.nodes {

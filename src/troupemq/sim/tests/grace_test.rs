@@ -34,12 +34,11 @@ fn with_low_space_twice(strategy: &'static str) -> World {
 }
 
 #[test]
-fn low_space_removes_only_the_excess_of_queues_whose_grace_period_has_ended() {
+fn low_space_removes_nothing_that_a_queue_has_taken() {
     let world = with_low_space_twice("discard");
     assert_eq!(world.oracle.failure, None);
     for what in [
-        "messages dropped for lack of room",
-        "messages removed after a grace period",
+        "samples of queues beyond their limits at the disk reserve",
         "samples of queues after their grace periods",
     ] {
         assert!(world.oracle.coverage.count(what) > 0, "no {what}");
@@ -62,10 +61,7 @@ fn the_oracle_finds_each_fault_in_grace_periods() {
             QueueFault::GraceEndsEarly,
             "during its grace period: Client",
         ),
-        (QueueFault::RemovedInGrace, "during its grace period: Grace"),
-        (QueueFault::RemovedWithRoom, "but there was room"),
         (QueueFault::GraceNeverUsedUp, "has grown from"),
-        (QueueFault::ExcessKept, "although the room is needed"),
     ] {
         inject_queue_fault(Some(fault));
         let failure = with_low_space_twice("discard").oracle.failure.take();

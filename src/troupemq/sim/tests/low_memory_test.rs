@@ -8,12 +8,11 @@ use crate::sim::plan::{Feature, Plan};
 use crate::sim::tests::test_kit::{balance, client, pass};
 use crate::sim::world::World;
 
-/// A cluster in which one session has been abandoned for longer than its grace period, and has a
-/// short queue.
+/// A cluster in which one session is offline, and has a short queue.
 fn aged(features: &[Feature], strategy: &'static str) -> World {
     let limits = [Feature::AbandonedSessions, Feature::LowMemory];
     let mut plan = Plan::fixed(features, &[], 0).at_limits(&limits, 4);
-    plan.queues.messages_max = 200;
+    plan.queues.messages_max = Some(200);
     plan.queues.strategy = strategy;
     plan.sleep_ms = 500..=1_000;
     // A transfer of leadership would count as a fault, after which the oracle waits again.
@@ -34,12 +33,12 @@ fn run(world: &mut World) {
 }
 
 #[test]
-fn a_cluster_that_is_short_of_memory_refuses_only_growth_and_drops_only_for_abandoned_queues() {
+fn a_cluster_that_is_short_of_memory_refuses_only_growth_and_drops_only_for_offline_queues() {
     let mut world = aged(&[Feature::Devices, Feature::Retained], "discard");
     for (pressure, sign) in [
         (OnNode(1), "signs of a node without memory"),
         (AtMark, "retained messages refused for memory"),
-        (AboveMark, "messages dropped for abandoned queues"),
+        (AboveMark, "messages dropped for offline queues"),
     ] {
         let signs = [sign, "sessions refused for memory", "messages acknowledged"];
         let before = signs.map(|what| world.oracle.coverage.count(what));
@@ -59,7 +58,7 @@ fn a_cluster_that_is_short_of_memory_refuses_only_growth_and_drops_only_for_aban
 }
 
 #[test]
-fn the_reports_of_abandoned_queues_survive_the_nodes_that_route_the_messages() {
+fn the_reports_of_drops_for_memory_survive_the_nodes_that_route_the_messages() {
     let mut world = aged(&[], "discard");
     world.take_memory(AboveMark);
     pass(&mut world, 2_000);
@@ -71,24 +70,37 @@ fn the_reports_of_abandoned_queues_survive_the_nodes_that_route_the_messages() {
     world.recover_and_check();
     assert_eq!(world.oracle.failure, None);
     let coverage = &world.oracle.coverage;
-    assert!(coverage.count("messages dropped for abandoned queues") > 0);
+    assert!(coverage.count("messages dropped for offline queues") > 0);
     assert_eq!(coverage.count("drops for memory that one node reports"), 0);
 }
 
 #[test]
-fn with_reject_an_abandoned_queue_without_room_refuses_messages() {
+fn with_reject_an_offline_queue_without_room_refuses_messages() {
     let mut world = aged(&[], "reject");
     assert_eq!(world.oracle.coverage.count("messages refused"), 0);
     world.take_memory(AboveMark);
     run(&mut world);
     world.recover_and_check();
     assert_eq!(world.oracle.failure, None);
-    for what in [
-        "messages refused",
-        "samples of abandoned queues without room",
-    ] {
+    for what in ["messages refused", "samples of offline queues without room"] {
         assert!(world.oracle.coverage.count(what) > 0, "no {what}");
     }
+}
+
+#[test]
+fn an_unlimited_queue_without_memory_refuses_messages_and_drops_none() {
+    let features = [Feature::AbandonedSessions, Feature::LowMemory];
+    let plan = Plan::fixed(&[], &[], 0).at_limits(&features, 0).unlimited();
+    let world = World::with_plan(1, plan, &Options::default());
+    let mut world = balance(world, Protocol::default());
+    world.start_clients(1_000);
+    pass(&mut world, 4_000);
+    world.take_memory(AboveMark);
+    pass(&mut world, 3_000);
+    world.recover_and_check();
+    assert_eq!(world.oracle.failure, None);
+    let what = "messages refused for full queues";
+    assert!(world.oracle.coverage.count(what) > 0);
 }
 
 /// The nodes have another shortage than the oracle expects, and so act like a faulty broker.

@@ -273,11 +273,7 @@ fn ending_queues_and_gateways_expose_each_missing_report_and_wait() {
             QueueFault::MemberNotAwaited => ending("$share/stays-"),
             QueueFault::HeldMessagesRouted => (Scenario::Gateways, "its publisher could wait"),
             // See `grace_test`.
-            QueueFault::GraceEndsEarly
-            | QueueFault::RemovedInGrace
-            | QueueFault::RemovedWithRoom
-            | QueueFault::GraceNeverUsedUp
-            | QueueFault::ExcessKept => continue,
+            QueueFault::GraceEndsEarly | QueueFault::GraceNeverUsedUp => continue,
             other => panic!("{other:?} has no invariant"),
         };
         inject_queue_fault(Some(*fault));
@@ -311,6 +307,25 @@ fn nothing_acknowledged_is_lost_in_an_upgrade_from_the_previous_release() {
         ..Options::default()
     };
     covers_with(Scenario::Upgrade, &options, &[("upgrades finished", 0)]);
+}
+
+#[test]
+fn devices_that_share_backlogs_get_what_plain_queues_would_hold() {
+    let situations = [
+        ("seconds with shared backlogs", 5),
+        ("messages delivered to the fleet", 100),
+        ("messages told as expired", 10),
+        ("Queue Purged", 0),
+        ("Clean Start", 0),
+        ("faults", 0),
+    ];
+    covers(Scenario::Fleets, &situations);
+}
+
+#[test]
+fn unlimited_queues_refuse_messages_without_room_and_drop_none() {
+    let situations = [("messages refused", 0), ("seconds with shared backlogs", 5)];
+    covers(Scenario::LowRoom, &situations);
 }
 
 #[test]
@@ -541,36 +556,46 @@ mod slow {
         }
     }
 
-    /// `SIM_RUNS='resets:1 mixed:2:30'` runs other scenarios, seeds and seconds of faults, without
-    /// the build of `make sim`.
+    /// `SIM_RUNS='resets:1 fleets:1..100:15'` runs other scenarios, seeds and seconds of faults,
+    /// without the build of `make sim`. `SIM_NODES` fixes the number of nodes.
     #[test]
     fn further_seeds_pass() {
+        let runs = std::env::var("SIM_RUNS").unwrap_or_else(|_| "mixed:3..5".to_owned());
+        let nodes = std::env::var("SIM_NODES")
+            .ok()
+            .map(|it| it.parse().unwrap());
         let mut failed = Vec::new();
-        for run in std::env::var("SIM_RUNS")
-            .unwrap_or_else(|_| "mixed:3 mixed:4".to_owned())
-            .split_whitespace()
-        {
+        let mut coverage = Coverage::default();
+        for run in runs.split_whitespace() {
             let mut parts = run.split(':');
-            let scenario = Scenario::from_str(parts.next().unwrap(), false).unwrap();
-            let seed = parts.next().unwrap().parse().unwrap();
-            let chaos_ms = parts
-                .next()
-                .map_or(60, |seconds| seconds.parse::<u64>().unwrap())
-                * 1_000;
-            let options = Options {
-                nodes: nodes_for(seed),
-                chaos_ms,
-                plant: None,
-                aloud: std::env::var_os("SIM_ALOUD").is_some(),
-            };
-            let outcome = run_scenario(seed, scenario, &options);
-            eprintln!(
-                "{run}: {} s, {}",
-                outcome.simulated_ms / 1_000,
-                outcome.failure.as_deref().unwrap_or("passed")
+            let name = parts.next().unwrap();
+            let scenario = Scenario::from_str(name, false).unwrap();
+            let number = |text: &str| text.parse::<u64>().unwrap();
+            let seeds = parts.next().unwrap();
+            let seeds = seeds.split_once("..").map_or_else(
+                || number(seeds)..number(seeds) + 1,
+                |(first, end)| number(first)..number(end),
             );
-            failed.extend(outcome.failure.map(|_| run.to_owned()));
+            let chaos_s = parts.next().map_or(60, number);
+            for seed in seeds {
+                let options = Options {
+                    nodes: nodes.unwrap_or_else(|| nodes_for(seed)),
+                    chaos_ms: chaos_s * 1_000,
+                    plant: None,
+                    aloud: std::env::var_os("SIM_ALOUD").is_some(),
+                };
+                let outcome = run_scenario(seed, scenario, &options);
+                let run = format!("{name}:{seed}:{chaos_s}");
+                eprintln!(
+                    "{run}: {} s, {}",
+                    outcome.simulated_ms / 1_000,
+                    outcome.failure.as_deref().unwrap_or("passed")
+                );
+                coverage.merge(&outcome.coverage);
+                failed.extend(outcome.failure.map(|_| run));
+            }
         }
+        eprintln!("{coverage}");
         assert!(failed.is_empty(), "{failed:?}");
     }
 }
