@@ -15,6 +15,7 @@ pub(crate) mod large;
 pub(crate) mod local_cluster;
 pub(crate) mod memory_limit;
 pub(crate) mod node;
+pub(crate) mod numbered;
 pub(crate) mod permit;
 pub(crate) mod ports;
 pub(crate) mod rbac;

@@ -4,6 +4,8 @@
 //! names. Fixtures are never regenerated.
 
 mod dead_member;
+mod long_queues;
+mod upgrade_backlogs;
 mod upgrade_copies;
 mod upgrade_records;
 mod upgrade_services;
@@ -429,7 +431,7 @@ async fn backup_is_restored(name: &str) -> Trio {
     trio
 }
 
-/// Checks all that `make_the_fixture` stores, except for `upgrade_copies`.
+/// Checks all that `make_the_fixture` stores, except for `upgrade_copies` and `upgrade_backlogs`.
 async fn everything_is_served(trio: &Trio, receiver: &Receiver, retained_repeats_max: usize) {
     served(trio).await;
     upgrade_records::served(trio, retained_repeats_max).await;
@@ -539,6 +541,9 @@ async fn make_the_fixture() {
     fill_first_half(&trio).await;
     upgrade_records::fill(&trio).await;
     upgrade_services::fill_first_half(&trio).await;
+    upgrade_backlogs::fill_first_half(&trio).await;
+    upgrade_backlogs::fill_long_queue(&trio).await;
+    upgrade_backlogs::end_long_queue(&trio).await;
     assert!(trio.nodes[2].stop().success());
     let two_serve = || {
         trio.nodes[..2]
@@ -548,6 +553,7 @@ async fn make_the_fixture() {
     };
     wait::until("two nodes serve", SOON, two_serve);
     upgrade_copies::fill(&trio).await;
+    upgrade_backlogs::fill_second_half(&trio).await;
     upgrade_services::fill_second_half(&trio).await;
     let _group_member = upgrade_services::join_store_group(&trio);
     let _lease_holder = upgrade_services::lease(&trio).await;
@@ -830,7 +836,7 @@ async fn keep_publishing(
             }
         }
         acknowledged.push(number);
-        // Slow enough that the subscriber's queue holds everything while it reconnects.
+        // Slow enough that the previous release's limit holds everything during a reconnect.
         tokio::time::sleep(Duration::from_millis(5)).await;
         if stopped.try_recv().is_ok() {
             break;

@@ -60,6 +60,7 @@ for release in "$@"; do
     if git cat-file -e "$commit:cluster-tests/fixtures/protocol-11" 2>/dev/null; then
         run "$program" cluster::upgrade::a_cluster_with_connectors_and_channels_is_rolled_under_load \
             cluster::upgrade::a_cluster_of_two_releases_loses_nothing_when_its_nodes_are_killed \
+            cluster::upgrade::long_queues::long_queues_survive_an_upgrade_a_rollback_and_the_raise_of_the_version \
             cluster::upgrade::workers::a_member_on_an_older_node_gets_a_repeat_and_a_refused_job_is_reported \
             cluster::upgrade::workers::nodes_of_two_releases_serve_each_identifier_once_and_let_a_member_leave \
             storage::queues::footprint::the_release_before_and_this_one_serve_each_others_data \

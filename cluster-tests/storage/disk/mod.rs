@@ -3,6 +3,7 @@
 mod catch_up;
 mod cluster_damage;
 pub(crate) mod cluster_failures;
+mod cluster_full_queues;
 mod every_file;
 mod faults;
 mod flush_time;
@@ -16,7 +17,7 @@ mod repair;
 mod reserve;
 mod retained_files;
 mod retained_qos0;
-mod segments;
+pub(crate) mod segments;
 mod volume;
 mod writes;
 

@@ -12,7 +12,7 @@ use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 use crate::harness::{SOON, wait};
 
-pub(super) fn bytes_in(node: &Node, folder: &str) -> usize {
+pub(crate) fn bytes_in(node: &Node, folder: &str) -> usize {
     let blocks = tree(&node.data().join(folder))
         .into_iter()
         .filter_map(|path| Some(fs::metadata(path).ok()?.blocks()));
