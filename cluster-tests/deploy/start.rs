@@ -3,7 +3,7 @@
 use std::fs;
 use std::net::TcpListener;
 
-use crate::harness::config::{ClusterConfig, Config, Files, GRACE_PERIOD, SECRET, SHARDS};
+use crate::harness::config::{ClusterConfig, Config, SECRET, SHARDS};
 use crate::harness::node::{Node, Refusal};
 use crate::harness::permit::{Weight, acquire};
 use crate::harness::ports;
@@ -119,16 +119,4 @@ pub(crate) fn clustered(name: &str, port: u16) -> Config {
         cluster: Some(cluster),
         ..Config::default()
     }
-}
-
-#[test]
-fn a_cluster_without_a_grace_period_starts_with_a_warning() {
-    let _permit = acquire(Weight::Node);
-    let mut config = clustered("node1", ports::reserve());
-    config.files = Some(Files {
-        config: config.xml().replace(GRACE_PERIOD, ""),
-        declared: None,
-    });
-    let log = Node::ready(config).stderr();
-    assert!(log.contains("add <grace-period>300<"), "{log}");
 }

@@ -5,6 +5,9 @@ use std::net::Ipv4Addr;
 
 /// The grace period that we ship. A node has it unless [`Config::mqtt`] sets another.
 pub(crate) const GRACE_PERIOD: &str = "<grace-period>300</grace-period>";
+/// Inside `<queued-messages>`, gives queues the limit and the strategy of HiveMQ. Without it they
+/// are unlimited.
+pub(crate) const QUEUE_LIMIT: &str = "<max-queue-size>1000</max-queue-size>";
 /// Inside `<queued-messages>`, makes a stored queue full at `max-queue-size`.
 pub(crate) const NO_GRACE_PERIOD: &str = "<grace-period>0</grace-period>";
 /// Inside `<mqtt>`, makes a shared subscription end with the session of its last member.

@@ -7,6 +7,7 @@ use super::{ACME, BACKEND, BOLT, Platform, tenant};
 use crate::access::http_auth::server::Server;
 use crate::harness::client::{Client, Options, publish};
 use crate::harness::config::Config;
+use crate::harness::kit::queue_of;
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 use crate::harness::{SOON, wait};
@@ -182,6 +183,8 @@ async fn a_service_that_hangs_for_one_tenant_still_decides_for_another() {
 async fn a_tenant_is_served_after_the_wills_of_another_have_filled_the_stored_bytes() {
     let _permit = acquire(Weight::Node);
     let platform = Platform::start_with(|config| {
+        // An unlimited queue would drop Wills before they fill the stored bytes.
+        config.mqtt += &queue_of(1_000);
         config.more += "<resources><stored-max-bytes>250kB</stored-max-bytes></resources>";
     })
     .await;

@@ -223,7 +223,7 @@ async fn events_are_reported_and_counted_once_while_leadership_is_handed_over() 
     );
 }
 
-/// Returns the number of clients. Their events fit into a queue of the default size.
+/// Returns the number of clients.
 async fn visit_while_leadership_goes_round(trio: &Trio, name: &'static str) -> usize {
     const VISITS_MAX: usize = 480;
     let addresses = trio.all_mqtt();

@@ -10,7 +10,7 @@ use troupemq_mqtt::{ProtocolVersion, QoS};
 
 use super::{DROPPED, acknowledged, queues, subscriber, without_grace_period};
 use crate::harness::client::{Client, Options, publish};
-use crate::harness::config::Config;
+use crate::harness::config::{Config, QUEUE_LIMIT};
 use crate::harness::node::Node;
 use crate::harness::permit::Weight;
 use crate::harness::trio::Trio;
@@ -18,7 +18,7 @@ use crate::harness::{SOON, wait};
 
 const NOT_STORED: &str = "troupemq_publishes_refused_total{reason=\"not-stored\"}";
 const PUBLISHERS: usize = 30;
-/// Each publisher sends this many at once. Together that is three times a queue's limit.
+/// Each publisher sends this many at once. Together that is three times `QUEUE_LIMIT`.
 const BURST: usize = 100;
 const WINDOW: &str =
     "<receive-maximum><server-receive-maximum>100</server-receive-maximum></receive-maximum>";
@@ -128,7 +128,7 @@ async fn many_publishers_at_full_speed_lose_nothing_across_nodes() {
 
 #[tokio::test]
 async fn many_publishers_at_full_speed_lose_nothing_without_a_grace_period() {
-    let mqtt = without_grace_period("").mqtt + WINDOW;
+    let mqtt = without_grace_period(QUEUE_LIMIT).mqtt + WINDOW;
     let trio = Trio::ready_with(Weight::Cluster, |config| config.mqtt.clone_from(&mqtt));
     every_queue_gets_everything(&trio.all_mqtt()).await;
     assert!(trio.nodes.iter().all(|node| node.metric(DROPPED) == 0.0));
@@ -137,7 +137,7 @@ async fn many_publishers_at_full_speed_lose_nothing_without_a_grace_period() {
 #[tokio::test]
 async fn of_two_stalled_subscribers_only_the_clean_session_loses_messages() {
     let node = Node::ready(Config {
-        mqtt: WINDOW.to_owned(),
+        mqtt: queues(QUEUE_LIMIT).mqtt + WINDOW,
         ..Config::default()
     });
     let mut stalled = Vec::new();

@@ -12,7 +12,7 @@ use crate::harness::{QUIET, SOON};
 
 const MESSAGES: usize = 1000;
 const WINDOW: u16 = 20;
-/// Half of the default queue.
+/// Half of the length that sizes the windows of an unlimited queue.
 const REPEATED_MAX: usize = 500;
 
 /// Fills an offline subscriber's queue with numbered messages, and returns its options.

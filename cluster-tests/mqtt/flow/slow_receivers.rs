@@ -10,6 +10,7 @@ use troupemq_mqtt::packet::Publish;
 use super::{DROPPED, acknowledged, burst, expect, queues, subscriber, without_grace_period};
 use crate::admin::rest::api::{self, Api};
 use crate::harness::client::{Client, Options, publish};
+use crate::harness::config::QUEUE_LIMIT;
 use crate::harness::node::Node;
 use crate::harness::permit::Weight;
 use crate::harness::trio::Trio;
@@ -78,12 +79,14 @@ async fn watchers_overflow_alone(nodes: &[&Node], full: f64) {
 
 #[tokio::test]
 async fn slow_watchers_overflow_and_a_healthy_subscriber_gets_everything_on_one_node() {
-    watchers_overflow_alone(&[&Node::ready(without_grace_period(""))], 3.0).await;
+    watchers_overflow_alone(&[&Node::ready(without_grace_period(QUEUE_LIMIT))], 3.0).await;
 }
 
 #[tokio::test]
 async fn slow_watchers_overflow_and_a_healthy_subscriber_gets_everything_across_nodes() {
-    let trio = Trio::ready(Weight::Cluster);
+    let trio = Trio::ready_with(Weight::Cluster, |config| {
+        config.mqtt = queues(QUEUE_LIMIT).mqtt
+    });
     watchers_overflow_alone(&trio.nodes.iter().collect::<Vec<_>>(), 1.0).await;
 }
 
@@ -146,13 +149,13 @@ async fn a_flood_is_dropped_early(nodes: &[&Node]) {
 
 #[tokio::test]
 async fn the_publishers_node_drops_and_counts_a_flood_for_a_full_queue_on_one_node() {
-    a_flood_is_dropped_early(&[&Node::ready(without_grace_period(""))]).await;
+    a_flood_is_dropped_early(&[&Node::ready(without_grace_period(QUEUE_LIMIT))]).await;
 }
 
 /// The messages go directly to the one receiver that is left.
 #[tokio::test]
 async fn the_publishers_node_counts_its_drops_beside_one_local_subscriber() {
-    let node = Node::ready(without_grace_period(""));
+    let node = Node::ready(without_grace_period(QUEUE_LIMIT));
     let mut healthy = Client::connect(node.mqtt(), &Options::v5("healthy")).await;
     healthy.subscribe("t", AtMostOnce).await;
     let nodes = [&node];
@@ -165,7 +168,7 @@ async fn the_publishers_node_counts_its_drops_beside_one_local_subscriber() {
 #[tokio::test]
 async fn the_publishers_node_drops_and_counts_a_flood_for_a_full_queue_across_nodes() {
     let trio = Trio::ready_with(Weight::Cluster, |config| {
-        config.mqtt = without_grace_period("").mqtt
+        config.mqtt = without_grace_period(QUEUE_LIMIT).mqtt
     });
     a_flood_is_dropped_early(&trio.nodes.iter().collect::<Vec<_>>()).await;
 }
@@ -173,7 +176,7 @@ async fn the_publishers_node_drops_and_counts_a_flood_for_a_full_queue_across_no
 /// The flood has its own thread, so that it goes on while the test reads metrics.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_flood_for_a_stalled_persistent_watcher_costs_few_log_entries_and_few_lines() {
-    let node = Node::ready(without_grace_period(""));
+    let node = Node::ready(without_grace_period(QUEUE_LIMIT));
     let _watcher = subscriber(node.mqtt(), &Options::v5("watcher").persistent(), "#").await;
     let mut publisher = burst(node.mqtt(), "t", 0).await;
     let started = Instant::now();
@@ -248,7 +251,7 @@ async fn a_flood_for_a_stalled_persistent_watcher_costs_few_log_entries_and_few_
 
 #[tokio::test]
 async fn the_console_counts_the_messages_that_the_publishers_node_drops() {
-    let mut config = without_grace_period("");
+    let mut config = without_grace_period(QUEUE_LIMIT);
     api::enable(&mut config);
     let node = Node::ready(config);
     a_flood_is_dropped_early(&[&node]).await;

@@ -1,15 +1,17 @@
-//! Byte limits of the queues of clean sessions.
+//! Byte limits of the queues of clean sessions. With `max-queue-size`, a full queue drops messages
+//! and its client stays connected.
 
 use std::process::Command;
 
 use troupemq_mqtt::QoS;
 
 use crate::harness::client::{Client, Options, user_property};
-use crate::harness::config::Config;
+use crate::harness::config::{Config, QUEUE_LIMIT};
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 use crate::harness::script::run;
 use crate::harness::{SOON, program, wait};
+use crate::mqtt::flow::queues;
 
 const MIB: usize = 1024 * 1024;
 const PAYLOAD: usize = 500_000;
@@ -20,7 +22,7 @@ const DROPPED: &str = "com_hivemq_messages_dropped_count";
 fn node(resources: &str) -> Node {
     Node::ready(Config {
         more: format!("<resources>{resources}</resources>"),
-        ..Config::default()
+        ..queues(QUEUE_LIMIT)
     })
 }
 

@@ -1,12 +1,11 @@
 //! Tests of `mqtt/retained-messages/max-messages` and `max-bytes`, which HiveMQ does not have.
 
-use std::assert_matches;
 use std::time::Duration;
 
 use troupemq_mqtt::packet::Publish;
 use troupemq_mqtt::{QoS, ReasonCode};
 
-use crate::harness::client::{Client, Gone, Options, publish, user_property};
+use crate::harness::client::{Client, Options, publish, user_property};
 use crate::harness::config::Config;
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
@@ -245,7 +244,8 @@ async fn a_message_that_is_delivered_but_not_retained_removes_the_older_value() 
 }
 
 #[tokio::test]
-async fn a_limit_on_queues_refuses_an_mqtt_3_message_even_if_it_cannot_be_retained() {
+async fn a_limit_on_queues_holds_an_mqtt_3_message_back_even_if_it_cannot_be_retained() {
+    const WAITING: &str = "troupemq_publishers_waiting_for_room";
     let _permit = acquire(Weight::Node);
     let one_message = "<queued-messages><max-queue-size>1</max-queue-size>\
         <strategy>reject</strategy><grace-period>0</grace-period></queued-messages>";
@@ -283,8 +283,12 @@ async fn a_limit_on_queues_refuses_an_mqtt_3_message_even_if_it_cannot_be_retain
                         retain,
                         ..publish("r/0", &payload, qos)
                     };
-                    let answer = publisher.try_publish(packet).await;
-                    assert_matches!(answer, Err(Gone::Closed(_)), "{qos:?} {retain}");
+                    publisher.start_publish(packet).await.unwrap();
+                    wait_gauge(&node, WAITING, 1);
+                    publisher.ping().await;
+                    assert_eq!(publisher.session.unacknowledged(), 1, "{qos:?} {retain}");
+                    publisher.reset();
+                    wait_gauge(&node, WAITING, 0);
                 }
             }
         }

@@ -10,7 +10,7 @@ use troupemq_mqtt::QoS::{self, AtLeastOnce, ExactlyOnce};
 
 use crate::harness::SOON;
 use crate::harness::client::{Client, Options, publish};
-use crate::harness::config::{Config, NO_GRACE_PERIOD};
+use crate::harness::config::{Config, NO_GRACE_PERIOD, QUEUE_LIMIT};
 use crate::harness::node::Node;
 use crate::harness::permit::Weight;
 use crate::harness::trio::Trio;
@@ -111,13 +111,15 @@ impl Case {
 
 #[tokio::test]
 async fn hung_members_with_large_windows_leave_the_queue_to_a_healthy_one() {
-    TWO_HOLD_ALL.check(&[Node::ready(Config::default())]).await;
-    Case {
-        qos: ExactlyOnce,
-        ..TWO_HOLD_ALL
+    for limit in ["", QUEUE_LIMIT] {
+        for qos in [AtLeastOnce, ExactlyOnce] {
+            let case = Case {
+                qos,
+                ..TWO_HOLD_ALL
+            };
+            case.check(&[Node::ready(queues(limit))]).await;
+        }
     }
-    .check(&[Node::ready(Config::default())])
-    .await;
 }
 
 #[tokio::test]
@@ -142,7 +144,7 @@ async fn hung_members_use_up_neither_the_bytes_of_the_queue_nor_the_memory_of_th
     let more = "<resources><memory-budget>128MiB</memory-budget><queue-max-bytes>8MiB</queue-max-bytes></resources>";
     let node = Node::ready(Config {
         more: more.to_owned(),
-        ..Config::default()
+        ..queues(QUEUE_LIMIT)
     });
     Case {
         qos: AtLeastOnce,
@@ -158,7 +160,7 @@ async fn hung_members_use_up_neither_the_bytes_of_the_queue_nor_the_memory_of_th
 #[tokio::test]
 async fn hung_members_leave_the_queue_to_a_healthy_one_on_three_nodes() {
     let trio = Trio::ready_with(Weight::Cluster, |config| {
-        config.mqtt = queues(LARGE_WINDOW).mqtt
+        config.mqtt = queues(&format!("{QUEUE_LIMIT}{LARGE_WINDOW}")).mqtt
     });
     TWO_HOLD_ALL.check(&trio.nodes).await;
 }

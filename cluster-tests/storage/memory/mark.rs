@@ -12,7 +12,7 @@ use crate::harness::config::Config;
 use crate::harness::memory_limit::MIB;
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
-use crate::harness::{SOON, wait};
+use crate::harness::{SOON, numbered, wait};
 
 pub(super) const FULL: &str = "troupemq_memory_full";
 /// The options of a listener whose clients all belong to one tenant.
@@ -39,6 +39,12 @@ pub(super) async fn connect(address: SocketAddr, options: &Options) -> Option<Cl
 
 pub(super) fn counted(node: &Node, kind: &str) -> u64 {
     node.metric(&format!("troupemq_memory_counted_bytes{{kind=\"{kind}\"}}")) as u64
+}
+
+fn counted_in_all(node: &Node) -> u64 {
+    let metrics = node.metrics().into_iter();
+    let parts = metrics.filter(|(name, _)| name.starts_with("troupemq_memory_counted_bytes{"));
+    parts.map(|(_, bytes)| bytes as u64).sum()
 }
 
 /// Retains messages of this size on `fill/0`, `fill/1` and so on, until the node is full. Returns
@@ -199,13 +205,10 @@ async fn with_the_mark_off_a_node_within_its_reserve_refuses_nothing() {
 }
 
 #[tokio::test]
-async fn growth_and_backlogs_end_before_the_limit_and_known_devices_keep_working() {
+async fn growth_ends_before_the_limit_and_known_devices_and_broadcasts_keep_working() {
     const LIMIT: u64 = 256 * MIB;
     let _permit = acquire(Weight::Node);
-    let mut node = Node::new(Config {
-        mqtt: "<queued-messages><max-queue-size>100000</max-queue-size></queued-messages>".into(),
-        ..Config::default()
-    });
+    let mut node = Node::new(Config::default());
     if !node.limit_memory(LIMIT) {
         return;
     }
@@ -224,7 +227,7 @@ async fn growth_and_backlogs_end_before_the_limit_and_known_devices_keep_working
     let larger = vec![7; 1_000_000];
     let mut grown = 0;
     let started = std::time::Instant::now();
-    while counted(&node, "retained") < LIMIT / 8 * 5 - MIB {
+    while counted_in_all(&node) < LIMIT / 8 * 5 {
         assert!(started.elapsed() < 6 * SOON && grown < count);
         let topic = format!("fill/{grown}");
         let code = publisher
@@ -232,30 +235,8 @@ async fn growth_and_backlogs_end_before_the_limit_and_known_devices_keep_working
             .await;
         grown += usize::from(!code.is_error());
     }
-    // Queues still get a sixteenth of the memory. Such bursts must wait, and not be stored at once.
-    let mut senders = Vec::new();
-    for number in 0..20 {
-        let options = Options::v5(&format!("sender {number}"));
-        senders.push(Client::connect(node.mqtt(), &options).await);
-    }
-    for round in 0.. {
-        assert!(round < 100, "no broadcast is refused");
-        let mut sent = Vec::new();
-        for index in (0..senders.len()).cycle().take(200) {
-            let id = senders[index]
-                .start_publish(publish("all", b"news", AtLeastOnce))
-                .await;
-            sent.push((index, id.unwrap().unwrap()));
-        }
-        let mut is_refused = false;
-        for (index, id) in sent {
-            is_refused |= senders[index].acknowledgement(id).await.unwrap() == QuotaExceeded;
-        }
-        if is_refused && counted(&node, "queues") >= LIMIT / 16 {
-            break;
-        }
-    }
-    assert!(counted(&node, "queues") < LIMIT / 12);
+    // Queues still get a sixteenth of the memory.
+    numbered::send(&mut publisher, "all", 0..200, None).await;
     let topic = format!("fill/{grown}");
     assert_eq!(
         publisher
@@ -270,21 +251,18 @@ async fn growth_and_backlogs_end_before_the_limit_and_known_devices_keep_working
     assert!(connect(node.mqtt(), &large_will).await.is_none());
     known_devices_work(&node).await;
 
-    // A Will cannot be refused. It reaches connected subscribers, and the rest is reported.
-    let mut dropped = Client::subscribed(node.mqtt(), &Options::v5("d"), &["$dropped/#"]).await;
+    // A Will reaches connected and offline subscribers.
     let options = Options::v5("starts clean").persistent().clean_start(true);
     let mut present = Client::subscribed(node.mqtt(), &options, &["all"]).await;
     Client::connect(node.mqtt(), &Options::v5("gone").will("all", "gone", 0))
         .await
         .reset();
     assert_eq!(present.text().await, "gone");
-    for _ in 0..400 {
-        let report = dropped.message().await;
-        assert_eq!(
-            user_property(&report, "hmq-drop-reason"),
-            Some("Memory Full")
-        );
+    let mut returned = Client::connect(node.mqtt(), &Options::v5("abandoned 0").persistent()).await;
+    for number in 0..200 {
+        assert_eq!(returned.text().await.parse(), Ok(number));
     }
+    assert_eq!(returned.text().await, "gone");
 
     for number in 0..count {
         let topic = format!("fill/{number}");

@@ -1,7 +1,6 @@
 //! Nodes whose stored state and connections approach their memory limit.
 
 mod abandoned;
-mod abandoned_queues;
 mod ageing;
 mod broadcasts;
 mod buffers;

@@ -1,23 +1,18 @@
-//! During the grace period, a queue takes messages while the cluster has room, and none that it
-//! took is removed. Afterwards, its excess stays only until the room is needed.
+//! During the grace period, a queue with a limit takes messages beyond that limit.
 
 use std::cell::Cell;
 use std::time::{Duration, Instant};
 
 use troupemq_mqtt::QoS::AtLeastOnce;
-use troupemq_mqtt::ReasonCode;
 
 use crate::cluster::upgrade::unpack;
-use crate::harness::client::{Client, Options, user_property};
+use crate::harness::client::{Client, Options};
 use crate::harness::config::Config;
 use crate::harness::hashes::shard_of;
 use crate::harness::node::Node;
 use crate::harness::records;
 use crate::harness::{SOON, wait};
 use crate::mqtt::flow::{DROPPED, acknowledged, burst, expect, queues, subscriber};
-
-const ROOM: &str = "troupemq_grace_room_bytes{resource=\"stored-max-bytes\"}";
-const ONE_MIB: &str = "<resources><stored-max-bytes>1MiB</stored-max-bytes></resources>";
 
 fn short_queues(grace_s: u32) -> Config {
     queues(&format!(
@@ -69,127 +64,6 @@ async fn an_abandoned_session_stops_growing_and_the_warning_names_the_setting() 
         node.stderr().lines().any(is_warning).then_some(())
     })
     .await;
-}
-
-/// Leaves a session that subscribes to `topic`.
-async fn leave(node: &Node, id: &str, topic: &str) {
-    let options = Options::v5(id).persistent();
-    let client = subscriber(node.mqtt(), &options, topic).await;
-    client.disconnect().await;
-}
-
-/// Publishes numbers with 4 kB each. A refused message is sent again.
-async fn send_large(publisher: &mut Client, topic: &str, count: usize) {
-    for number in 0..count {
-        let payload = format!("{number:4000}");
-        wait::until_async("the message is accepted", SOON, async || {
-            let code = publisher.publish(topic, payload.as_bytes(), AtLeastOnce);
-            (code.await == ReasonCode::Success).then_some(())
-        })
-        .await;
-    }
-}
-
-async fn next_reason(reports: &mut Client) -> String {
-    let report = reports.message().await;
-    user_property(&report, "hmq-drop-reason")
-        .unwrap()
-        .to_owned()
-}
-
-#[tokio::test]
-async fn abandoned_sessions_give_way_to_a_subscriber_in_its_grace_period() {
-    let node = Node::ready(Config {
-        more: ONE_MIB.to_owned(),
-        ..short_queues(10)
-    });
-    let mut publisher = Client::connect(node.mqtt(), &Options::v5("publisher")).await;
-    leave(&node, "old", "old").await;
-    send_large(&mut publisher, "old", 150).await;
-    // Its period ends last.
-    leave(&node, "probe", "probe").await;
-    wait::until_async("the grace periods end", 2 * SOON, async || {
-        publisher.publish("probe", b"", AtLeastOnce).await;
-        tokio::time::sleep(Duration::from_millis(200)).await;
-        (node.metric(DROPPED) > 0.0).then_some(())
-    })
-    .await;
-    assert!(node.metric(ROOM) < 400_000.0, "the excess stays for now");
-
-    let mut reports = subscriber(node.mqtt(), &Options::v5("reports"), "$dropped/old").await;
-    leave(&node, "backend", "readings").await;
-    send_large(&mut publisher, "readings", 150).await;
-    for (id, count) in [("backend", 150), ("old", 20)] {
-        let mut client = Client::connect(node.mqtt(), &Options::v5(id).persistent()).await;
-        expect(&mut client, 0..count).await;
-    }
-    assert_eq!(next_reason(&mut reports).await, "Grace Period Ended");
-    wait::until("the removed messages are counted", SOON, || {
-        (node.metric(DROPPED) > 130.0).then_some(())
-    });
-}
-
-#[tokio::test]
-async fn expired_excess_gives_way_to_new_sessions() {
-    let node = Node::ready(Config {
-        more: "<resources><memory-mark>256KiB</memory-mark></resources>".to_owned(),
-        ..short_queues(3)
-    });
-    for number in 0..10 {
-        leave(&node, &format!("old-{number}"), "all").await;
-    }
-    let mut publisher = burst(node.mqtt(), "all", 800).await;
-    acknowledged(&mut publisher).await;
-    wait::until(
-        "messages are dropped, and the memory has room",
-        SOON,
-        || (node.metric(DROPPED) > 0.0 && node.metric("troupemq_memory_full") == 0.0).then_some(()),
-    );
-    wait::until_async("a new session is admitted", SOON, async || {
-        let options = Options::v5("new").persistent();
-        Client::try_connect(node.mqtt(), &options).await.ok()
-    })
-    .await;
-}
-
-#[tokio::test]
-async fn a_lack_of_room_stops_new_excess_before_it_refuses_messages() {
-    let node = Node::ready(Config {
-        more: ONE_MIB.to_owned(),
-        ..queues(
-            "<max-queue-size>20</max-queue-size><grace-period>300</grace-period>\
-             <strategy>discard-oldest</strategy>",
-        )
-    });
-    for id in ["backlog", "other"] {
-        leave(&node, id, id).await;
-    }
-    let mut reports = subscriber(node.mqtt(), &Options::v5("reports"), "$dropped/#").await;
-    let mut publisher = Client::connect(node.mqtt(), &Options::v5("publisher")).await;
-    // The room ends 64 KiB before the limit.
-    send_large(&mut publisher, "backlog", 200).await;
-    wait::until_async("the queue stops growing", 2 * SOON, async || {
-        let bytes = if node.metric(ROOM) > 0.0 { 8_000 } else { 0 };
-        let payload = vec![0; bytes];
-        let code = publisher.publish("backlog", &payload, AtLeastOnce).await;
-        assert_eq!(code, ReasonCode::Success);
-        tokio::time::sleep(Duration::from_millis(300)).await;
-        (node.metric(DROPPED) > 0.0).then_some(())
-    })
-    .await;
-    let reason = next_reason(&mut reports).await;
-    assert_eq!(reason, "Stored Bytes Limit Reached");
-    wait::until("the warning names the setting", SOON, || {
-        let log = node.stderr();
-        log.contains("raise resources/stored-max-bytes")
-            .then_some(())
-    });
-
-    acknowledged(&mut burst(node.mqtt(), "other", 20).await).await;
-    for (id, count) in [("backlog", 200), ("other", 20)] {
-        let mut client = Client::connect(node.mqtt(), &Options::v5(id).persistent()).await;
-        expect(&mut client, 0..count).await;
-    }
 }
 
 #[tokio::test]

@@ -6,7 +6,7 @@ use troupemq_mqtt::ReasonCode::{QuotaExceeded, Success};
 use troupemq_mqtt::{QoS, ReasonCode};
 
 use super::{leave_subscribed, of_all_shards, persistent};
-use crate::harness::client::{Client, Options};
+use crate::harness::client::{Client, Options, publish};
 use crate::harness::config::{Config, NO_GRACE_PERIOD};
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
@@ -104,26 +104,21 @@ async fn reject_refuses_publishers_on_every_node_until_the_queue_has_capacity() 
         send(&mut publisher, "t/2", "d", 1, QoS::AtLeastOnce).await,
         [QuotaExceeded]
     );
-    // These two are refused before any receiver gets them.
+    // No receiver gets these two while the queue is full.
     let mut durable = Client::connect(trio.mqtt(1), &persistent("durable")).await;
     assert_eq!(
         send(&mut durable, "t/2", "e", 1, QoS::ExactlyOnce).await,
         [QuotaExceeded]
     );
     let mut old = Client::connect(trio.mqtt(1), &Options::v3("old")).await;
-    assert!(
-        old.try_publish(crate::harness::client::publish(
-            "t/2",
-            b"f",
-            QoS::AtLeastOnce
-        ))
-        .await
-        .is_err(),
-        "MQTT 3 gets no PUBACK"
-    );
+    let waiting = old.start_publish(publish("t/2", b"f", QoS::AtLeastOnce));
+    let id = waiting.await.unwrap().unwrap();
     assert_queued(trio.mqtt(2), "other", "d").await;
+    old.ping().await;
+    assert_eq!(old.session.unacknowledged(), 1, "MQTT 3 waits");
 
-    assert_queued(trio.mqtt(1), "away", "abc").await;
+    assert_queued(trio.mqtt(1), "away", "abcf").await;
+    assert_eq!(old.acknowledgement(id).await, Ok(Success));
     assert_eq!(
         send(&mut durable, "t/1", "g", 1, QoS::ExactlyOnce).await,
         [Success]

@@ -32,7 +32,7 @@ struct Fleet {
     tls: Option<[SocketAddr; 3]>,
 }
 
-/// While its backend is on a frozen node, it sends more readings than a default queue holds.
+/// While its backend is on a frozen node, it sends more readings than a limit of 1,000 would hold.
 const SMALL: Fleet = Fleet {
     devices: 150,
     rate: 300,

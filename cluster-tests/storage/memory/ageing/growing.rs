@@ -12,15 +12,17 @@ use super::Scale;
 use super::load::{self, Round};
 use super::nodes::{self, WITHIN};
 use crate::cluster::upgrade::lasting;
-use crate::harness::client::{Client, ConnectError, Options, user_property};
+use crate::harness::client::{Client, ConnectError, Options};
 use crate::harness::kit::RETAINED;
 use crate::harness::memory_limit::MIB;
 use crate::harness::node::Node;
 use crate::harness::trio::Trio;
-use crate::harness::{SOON, large, wait};
+use crate::harness::{SOON, large, numbered, wait};
 use crate::tools::load::fleet_failover::survives_a_kill_and_a_rolling_restart;
 
 const ROUNDS: usize = 2;
+/// More than a limit of 1,000 would keep.
+const BROADCASTS: usize = 1_100;
 const FIRMWARE: &str = "firmware";
 
 pub(super) async fn is_refused_and_survives(scale: Scale) {
@@ -97,24 +99,14 @@ pub(super) async fn is_refused_and_survives(scale: Scale) {
     let new = wait::until_async("a new session is admitted", SOON, connect).await;
     new.disconnect().await;
 
-    // Queues in their grace period drop nothing, so broadcasts to them would end in refusals.
-    wait::until("the broadcasts' sessions are abandoned", WITHIN, || {
-        // The pattern has the sessions that get broadcasts. `delete_beside_a_client` used the first.
-        let receivers = (sessions - deleted).min(load::BROADCAST_SESSIONS_MAX);
-        let options = "--client-id kept-000????";
-        (nodes::offline_for(&trio.nodes[0], scale.grace_s, options) >= receivers - 1).then_some(())
-    });
     load::retain(&trio, &[FIRMWARE.to_owned()], b"none").await;
     survives_a_kill_and_a_rolling_restart(&mut trio, |trio| {
         let fill_again = async {
             fill(trio, scale, "later").await;
             download_firmware(trio, scale).await;
             steps.done(trio, "devices downloaded firmware at the mark");
-            let broadcasts = broadcast_until_abandoned_queues_drop(trio).await;
-            steps.done(
-                trio,
-                &format!("abandoned queues drop after {broadcasts} broadcasts"),
-            );
+            broadcast_at_the_mark(trio).await;
+            steps.done(trio, "offline sessions kept all broadcasts");
             assert_full(trio).await;
         };
         tokio::task::block_in_place(|| tokio::runtime::Handle::current().block_on(fill_again));
@@ -228,30 +220,20 @@ async fn download_firmware(trio: &Trio, scale: Scale) {
     .await;
 }
 
-/// Returns the number of broadcasts. A connected device gets each of them.
-async fn broadcast_until_abandoned_queues_drop(trio: &Trio) -> usize {
+/// A connected device gets each broadcast, and so does one that returns. None is dropped.
+async fn broadcast_at_the_mark(trio: &Trio) {
     let topic = load::BROADCASTS;
     let mut device = load::subscribed(trio.mqtt(0), &lasting("known-0"), &[topic]).await;
-    let reports = format!("$dropped/{topic}");
-    let mut watcher = load::subscribed(trio.mqtt(0), &Options::v5("watcher"), &[&reports]).await;
-    let mut count = 0;
-    let report = loop {
-        round_trip(&mut device, topic).await;
-        count += 1;
-        if let Ok(report) = watcher.try_message(Duration::from_millis(1)).await {
-            break report;
-        }
-    };
-    assert_eq!(
-        user_property(&report, "hmq-drop-reason"),
-        Some("Memory Full")
-    );
-    watcher.reset();
-    for _ in 0..20 {
-        round_trip(&mut device, topic).await;
+    let mut watcher =
+        load::subscribed(trio.mqtt(0), &Options::v5("watcher"), &["$dropped/#"]).await;
+    numbered::send(&mut device, topic, 0..BROADCASTS, None).await;
+    for number in 0..BROADCASTS {
+        // After a kill, an earlier message may come again.
+        while device.text().await.parse() != Ok(number) {}
     }
     device.disconnect().await;
-    count
+    numbered::drain(trio.mqtt(1), "kept-0000001", 0..BROADCASTS).await;
+    watcher.nothing().await;
 }
 
 async fn assert_full(trio: &Trio) {

@@ -29,8 +29,6 @@ struct Scale {
     sessions: usize,
     /// The operator deletes this many of them.
     deleted: usize,
-    /// The grace period, after which they count as abandoned.
-    grace_s: u32,
     /// The retained file that devices download at the mark.
     firmware_bytes: usize,
 }
@@ -46,7 +44,6 @@ mod heavy {
         devices: 60,
         sessions: 900,
         deleted: 600,
-        grace_s: 30,
         firmware_bytes: 6_000_000,
     };
 
@@ -74,7 +71,6 @@ mod slow {
             devices: 600,
             sessions: 350_000,
             deleted: 100_000,
-            grace_s: 300,
             firmware_bytes: 20_000_000,
         };
 

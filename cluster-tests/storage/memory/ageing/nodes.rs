@@ -8,7 +8,6 @@ use serde_json::Value;
 
 use super::Scale;
 use crate::admin::rest::api::Api;
-use crate::harness::config::GRACE_PERIOD;
 use crate::harness::node::Node;
 use crate::harness::trio::{Trio, alive};
 use crate::harness::{http, program, script, wait};
@@ -22,8 +21,6 @@ pub(super) fn start(scale: Scale, mqtt: &str) -> Option<Trio> {
     for node in &mut trio.nodes {
         let files = node.config.files.as_mut().expect("the node's files");
         files.config = files.config.replace("</mqtt>", &format!("{mqtt}</mqtt>"));
-        let grace_period = format!("<grace-period>{}</grace-period>", scale.grace_s);
-        files.config = files.config.replace(GRACE_PERIOD, &grace_period);
     }
     trio.limit_memory(scale.limit_bytes).then(|| {
         trio.start_all();
@@ -70,14 +67,9 @@ pub(crate) fn command(node: &Node, arguments: &str) -> String {
 
 /// The number of offline sessions that `client abandoned` finds with these options.
 pub(crate) fn abandoned(node: &Node, options: &str) -> usize {
-    offline_for(node, 0, options)
-}
-
-/// Like `abandoned`, for the sessions that have been offline for this long.
-pub(crate) fn offline_for(node: &Node, seconds: u32, options: &str) -> usize {
     let output = command(
         node,
-        &format!("client abandoned --offline-for {seconds}s --json {options}"),
+        &format!("client abandoned --offline-for 0s --json {options}"),
     );
     let answer: Value = serde_json::from_str(&output).expect("JSON");
     answer["total"].as_u64().expect("a total") as usize
