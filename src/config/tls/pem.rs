@@ -15,6 +15,8 @@ use super::key_exchange::{Resolver, for_server, provider};
 use super::store::without_mistagged_public_key;
 use super::verify::{self, Exceptions};
 
+/// The most that is read of a PEM file.
+pub const FILE_BYTES_MAX: u64 = 16 << 20;
 /// Locations of the system CA bundle in common distributions.
 const SYSTEM_ROOTS: [&str; 3] = [
     "/etc/ssl/certs/ca-certificates.crt",
