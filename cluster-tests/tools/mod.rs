@@ -6,3 +6,4 @@ mod command_line;
 mod init;
 mod lab;
 pub(crate) mod load;
+mod standard_streams;

@@ -40,6 +40,7 @@ mod render;
 mod schema;
 mod sections;
 pub mod settings;
+pub mod stdio;
 pub mod text;
 pub mod tls;
 pub mod web;

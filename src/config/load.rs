@@ -93,14 +93,15 @@ impl Config {
 }
 
 impl Schema {
-    /// Reads and validates a file and the files next to it. `env` looks up environment variables.
+    /// Reads and validates a file and the files next to it. `-` is standard input. `env` looks up
+    /// environment variables.
     pub fn load(
         &self,
         path: &Path,
         env: impl Fn(&str) -> Option<String>,
     ) -> Result<Config, ConfigErrors> {
         let file = path.display().to_string();
-        let raw = read_bounded(path, FILE_SIZE_MAX)
+        let raw = crate::stdio::read(path, FILE_SIZE_MAX as u64)
             .map_err(|error| file_error(&file, format!("cannot be read: {error}")))?;
         let mut config = self.parse(&raw, &file, &env)?;
         declared::read(path, &mut config.loaded)?;

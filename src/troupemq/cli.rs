@@ -19,6 +19,7 @@ use std::num::NonZeroU32;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+use clap::builder::{PathBufValueParser, TypedValueParser};
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use rustix::termios;
 use tracing_subscriber::EnvFilter;
@@ -124,7 +125,7 @@ pub struct StartArgs {
     /// WebSocket on 127.0.0.1:8000/mqtt, metrics and health on 127.0.0.1:8080, and the web console
     /// and REST API on 127.0.0.1:8888, or on a free port if that is taken. All add-on topics
     /// except $cluster-events are enabled.
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", value_parser = PathBufValueParser::new().try_map(reloadable))]
     pub config: Option<PathBuf>,
 
     /// Directory for sessions, queued messages and the replication log
@@ -152,7 +153,7 @@ pub enum ConfigCommand {
     /// at startup.
     #[command(after_long_help = CHECK_EXAMPLES)]
     Check {
-        /// The config.xml to check
+        /// The config.xml to check, or - for standard input
         #[arg(value_name = "FILE")]
         file: PathBuf,
     },
@@ -235,6 +236,8 @@ Examples:
       Show the cluster as the first node sees it
   troupemq bench pubsub --pairs 100 --qos 1
       Measure the message rate of the local broker
+
+In place of a file, - means standard input or standard output.
 
 Exit status: 0 success, 1 failure, 2 configuration or usage error.";
 
@@ -416,6 +419,13 @@ fn run_version() -> ExitCode {
 /// Writes a line and ignores errors, so that a closed pipe (as with `| head`) is not a failure.
 fn write_line(to: &mut impl Write, line: impl Display) {
     _ = writeln!(to, "{line}");
+}
+
+fn reloadable(path: PathBuf) -> Result<PathBuf, &'static str> {
+    if config::stdio::is_standard(&path) {
+        return Err("a running node reads its configuration again, so name a file");
+    }
+    Ok(path)
 }
 
 /// Validates a log filter, so that a mistake is reported before anything starts.

@@ -6,6 +6,7 @@
 mod access;
 mod channel_index;
 mod channels;
+mod copy;
 mod error;
 mod export;
 mod file;
@@ -32,19 +33,9 @@ use actix_web::web::Data;
 use troupemq_server::service::ServiceContext;
 use utoipa::OpenApi;
 
+pub use self::copy::copy_verified;
 pub use self::schedule::ScheduleSettings;
 use crate::rest::Module;
-
-/// Checks a downloaded backup. The cluster may run a later release, so items and other format
-/// versions are not checked.
-pub fn verify_checksum(path: &std::path::Path) -> std::io::Result<()> {
-    match file::Archive::open(std::fs::File::open(path)?)
-        .and_then(|archive| archive.verify_checksum(|_| Ok(())))
-    {
-        Ok(()) | Err(error::BackupError::OtherVersion { .. }) => Ok(()),
-        Err(error) => Err(std::io::Error::other(error.to_string())),
-    }
-}
 
 /// Serves the other nodes' requests, starts the schedule, and returns the routes.
 pub fn start(context: &ServiceContext) -> Module {

@@ -2,8 +2,6 @@
 //! new one.
 
 use std::collections::BTreeMap;
-use std::fs::File;
-use std::io::Read;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
@@ -174,9 +172,7 @@ impl RunResult {
     /// # Errors
     /// `Plan`, naming the file and the place of the error.
     pub fn read(path: &Path) -> Result<Self, Failure> {
-        let mut bytes = Vec::new();
-        File::open(path)
-            .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes))
+        let bytes = troupemq_config::stdio::read(path, FILE_BYTES_MAX)
             .map_err(|error| Failure::Plan(format!("cannot read {}: {error}", path.display())))?;
         Self::parse(&bytes).map_err(|reason| {
             Failure::Plan(format!(

@@ -506,7 +506,7 @@ fn client(url: &Url, ca_file: Option<&Path>) -> Result<Client, Error> {
 }
 
 fn certificates(file: &Path) -> Result<Vec<Certificate>, Error> {
-    let bytes = std::fs::read(file)
+    let bytes = crate::config::stdio::read(file, crate::config::tls::pem::FILE_BYTES_MAX)
         .map_err(|error| Error::Usage(format!("cannot read {}: {error}", file.display())))?;
     let pem = crate::config::tls::pem_text(&bytes).unwrap_or_default();
     let found = Certificate::from_pem_bundle(&pem).unwrap_or_default();

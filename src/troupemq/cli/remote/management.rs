@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::Error;
 use super::api::{CommonArgs, LONG, parse, segment};
-use super::download::Download;
+use super::download::{self, Download};
 use super::output::{self, or_dash, time};
 use troupemq_admin::rest::model::{AuditItem, DiagnosticArchive, LogLevel};
 use troupemq_http::console::model::{UndeliveredKind, UndeliveredReason};
@@ -66,7 +66,7 @@ pub struct DiagnosticsArgs {
 enum DiagnosticsCommand {
     /// Collect the status, metrics, settings and recent logs of all nodes, without secrets
     Create {
-        /// Also download the zip file to this new file
+        /// Also download the zip file to this new file, or to standard output with -
         #[arg(short, long, value_name = "FILE")]
         output: Option<PathBuf>,
     },
@@ -77,7 +77,7 @@ enum DiagnosticsCommand {
         /// The archive's id
         #[arg(value_name = "ID")]
         id: String,
-        /// The new file
+        /// The new file, or - for standard output
         #[arg(short, long, value_name = "FILE")]
         output: PathBuf,
     },
@@ -214,15 +214,12 @@ pub(super) fn diagnostics(arguments: &DiagnosticsArgs) -> Result<(), Error> {
                 download.run(&api, &file_of(&id)?)?;
             }
             let saved = path
-                .as_ref()
-                .map(|path| format!("\nsaved as {}", path.display()))
+                .as_deref()
+                .map(|path| format!("\n{}", download::saved(path)))
                 .unwrap_or_default();
-            output::print(json, &answer, || {
-                Ok(format!(
-                    "created archive {id} on {node} ({}){saved}",
-                    output::bytes(bytes)
-                ))
-            })
+            let size = output::bytes(bytes);
+            let text = format!("created archive {id} on {node} ({size}){saved}");
+            download::report(path.as_deref(), json, &answer, text)
         }
         DiagnosticsCommand::List => {
             let row = |it: DiagnosticArchive| {
