@@ -116,7 +116,7 @@ fn group_use(statistics: &str, limit_bytes: u64) -> Option<MemoryUse> {
         statistics.lines().find_map(of_line)
     };
     let or_zero = |name| value(name).unwrap_or(0);
-    let [anonymous, tmpfs, mapped] = if statistics.starts_with("anon ") {
+    let [anonymous, tmpfs, mapped] = if value("anon").is_some() {
         ["anon", "shmem", "file_mapped"]
     } else {
         ["total_rss", "total_shmem", "total_mapped_file"]
@@ -162,6 +162,13 @@ mod tests {
             [Some((120, 0, false)), Some((123, 3, false)), None]
         );
         assert_eq!(anonymous_pages("9000 500 120 30 0 800 0\n"), Some(380));
+    }
+
+    #[test]
+    fn the_order_of_the_lines_does_not_matter() {
+        let v2 = "file 9000\nanon_thp 5\nshmem 20\nanon 100\n";
+        let v1 = "active_anon 9\ntotal_shmem 20\ntotal_rss 100\n";
+        assert_eq!([v2, v1].map(figures), [Some((120, 0, false)); 2]);
     }
 
     #[test]
