@@ -751,6 +751,19 @@ fn permissions_come_from_the_token_or_from_its_roles() {
             W::Nothing,
             Some(files()),
             json!({"roles": ["reader"], "permissions": ["read:devices"]}),
+            ok("nnnnn ynn"),
+        ),
+        // Without roles, a list of strings may be a mistaken restriction.
+        (
+            W::All,
+            Some(files()),
+            json!({"permissions": ["dev/c1/#"]}),
+            Err(PERMISSIONS),
+        ),
+        (
+            W::All,
+            Some(files()),
+            json!({"roles": ["reader"], "permissions": ["read:devices", {"topic": "#"}]}),
             Err(PERMISSIONS),
         ),
         (

@@ -275,7 +275,14 @@ impl Jwt {
             };
         }
         let mut roles = Vec::new();
-        if let Some(permissions) = permissions {
+        // Auth0 lists the names of its own permissions in this claim. They grant nothing here.
+        let is_foreign = |claim: &Value| {
+            named.is_some()
+                && claim
+                    .as_array()
+                    .is_some_and(|list| list.iter().all(Value::is_string))
+        };
+        if let Some(permissions) = permissions.filter(|claim| !is_foreign(claim)) {
             let permissions = claim::permissions(permissions).map_err(|error| match error {
                 ClaimError::Shape | ClaimError::TooMany | ClaimError::Field => PERMISSIONS,
                 ClaimError::Topic | ClaimError::Word => {
