@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use tokio_rustls::rustls::crypto::CryptoProvider;
-use tokio_rustls::rustls::pki_types::pem::PemObject;
+use tokio_rustls::rustls::pki_types::pem::{self, PemObject};
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use tokio_rustls::rustls::{
     ClientConfig, DEFAULT_VERSIONS, Error, NamedGroup, RootCertStore, ServerConfig,
@@ -14,9 +14,10 @@ use tokio_rustls::rustls::{
 use super::key_exchange::{Resolver, for_server, provider};
 use super::store::without_mistagged_public_key;
 use super::verify::{self, Exceptions};
+use crate::stdio;
 
 /// The most that is read of a PEM file.
-pub const FILE_BYTES_MAX: u64 = 16 << 20;
+pub const FILE_BYTES_MAX: u64 = super::FILE_BYTES_MAX;
 /// Locations of the system CA bundle in common distributions.
 const SYSTEM_ROOTS: [&str; 3] = [
     "/etc/ssl/certs/ca-certificates.crt",
@@ -135,8 +136,14 @@ fn unusable(cert: &Path, key: &Path) -> impl FnOnce(Error) -> String {
     }
 }
 
+fn read(file: &Path) -> Result<Vec<u8>, pem::Error> {
+    stdio::read(file, FILE_BYTES_MAX).map_err(pem::Error::Io)
+}
+
 fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
-    match CertificateDer::pem_file_iter(file).and_then(Iterator::collect::<Result<Vec<_>, _>>) {
+    let parse =
+        |text: Vec<u8>| CertificateDer::pem_slice_iter(&text).collect::<Result<Vec<_>, _>>();
+    match read(file).and_then(parse) {
         Ok(certificates) if certificates.is_empty() => Err(format!(
             "{} holds no PEM certificate; convert a DER file with `openssl x509 -inform der`",
             file.display()
@@ -147,7 +154,8 @@ fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
 }
 
 fn private_key(file: &Path) -> Result<PrivateKeyDer<'static>, String> {
-    PrivateKeyDer::from_pem_file(file)
+    read(file)
+        .and_then(|text| PrivateKeyDer::from_pem_slice(&text))
         .map(without_mistagged_public_key)
         .map_err(|error| {
             format!(

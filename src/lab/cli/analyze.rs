@@ -1,9 +1,11 @@
 //! `lab analyze`. Reports are written while the file is read, so memory does not grow with it.
 
 use std::collections::BTreeMap;
-use std::io::{self, BufWriter, Read, Write};
+use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+
+use troupemq_config::stdio;
 
 use super::say;
 use crate::analyze::{Summary, analyze};
@@ -65,14 +67,7 @@ pub(super) fn run(args: &AnalyzeArgs) -> Result<ExitCode, String> {
         .map(read_key_log)
         .transpose()?
         .unwrap_or_default();
-    let source: Box<dyn Read> = if args.file == Path::new("-") {
-        Box::new(io::stdin().lock())
-    } else {
-        Box::new(
-            std::fs::File::open(&args.file)
-                .map_err(|error| format!("cannot open {name}: {error}"))?,
-        )
-    };
+    let source = stdio::open(&args.file).map_err(|error| format!("cannot open {name}: {error}"))?;
     let mut output = Output {
         args,
         out: BufWriter::new(io::stdout().lock()),
@@ -112,7 +107,7 @@ pub(super) fn run(args: &AnalyzeArgs) -> Result<ExitCode, String> {
 fn read_key_log(path: &Path) -> Result<KeyLog, String> {
     let name = path.display();
     let keys = KeyLog::default();
-    let file = std::fs::File::open(path).map_err(|error| format!("cannot open {name}: {error}"))?;
+    let file = stdio::open(path).map_err(|error| format!("cannot open {name}: {error}"))?;
     keys.read(file)
         .map_err(|damage| format!("{name}: {damage}"))?;
     if keys.is_empty() {

@@ -4,6 +4,8 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+use troupemq_config::stdio;
+
 use super::connection::ConnectionArgs;
 use super::say;
 use crate::experiment::{self, Setup, html};
@@ -19,7 +21,7 @@ pub(super) struct KeepaliveArgs {
         default_missing_value = "-"
     )]
     json: PathBuf,
-    /// Where to write the HTML report
+    /// Where to write the HTML report; with -, it replaces the table on standard output
     #[arg(long, value_name = "FILE", default_value = "keepalive-report.html")]
     html: PathBuf,
     /// Do not print progress
@@ -33,6 +35,10 @@ pub(super) async fn run(args: &KeepaliveArgs) -> Result<ExitCode, String> {
     let client = args.connection.options()?;
     if client.keep_alive == 0 {
         return Err("--keep-alive must be at least 1; the probes cover 0".to_owned());
+    }
+    let printed = [&args.json, &args.html].map(|path| stdio::is_standard(path));
+    if printed == [true; 2] {
+        return Err("only one of --json and --html can be -; name a file for the other".to_owned());
     }
     for path in [&args.json, &args.html] {
         if path.is_dir()
@@ -55,16 +61,17 @@ pub(super) async fn run(args: &KeepaliveArgs) -> Result<ExitCode, String> {
     })
     .await?;
     let json = serde_json::to_string_pretty(&outcome).map_err(|error| error.to_string())? + "\n";
-    let json_to_stdout = args.json == Path::new("-");
-    let table = outcome.text();
-    let _ = io::stdout().write_all(if json_to_stdout { &json } else { &table }.as_bytes());
-    for (path, content) in [(&args.json, json), (&args.html, html::render(&outcome))]
-        .into_iter()
-        .skip(json_to_stdout.into())
-    {
-        std::fs::write(path, content)
-            .map_err(|error| format!("cannot write {}: {error}", path.display()))?;
-        if !args.quiet {
+    if printed == [false; 2] {
+        let _ = io::stdout().write_all(outcome.text().as_bytes());
+    }
+    for (path, content) in [(&args.json, json), (&args.html, html::render(&outcome))] {
+        match stdio::create(path).and_then(|mut file| file.write_all(content.as_bytes())) {
+            Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
+                return Err(format!("cannot write {}: {error}", path.display()));
+            }
+            _ => {}
+        }
+        if !args.quiet && !stdio::is_standard(path) {
             say(&format!("wrote {}", path.display()));
         }
     }

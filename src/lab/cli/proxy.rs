@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::net::{TcpListener, TcpSocket};
+use troupemq_config::stdio;
 
 use super::toxic::TOXIC_HELP;
 use super::{say, stop_signal};
@@ -35,7 +36,8 @@ pub(super) struct ProxyArgs {
     /// Seed for probability and jitter
     #[arg(long, default_value_t = 0)]
     seed: u64,
-    /// Save the events of both legs for `lab analyze`. An existing file is replaced
+    /// Save the events of both legs for `lab analyze`. An existing file is replaced. With -, they
+    /// replace the live trace on standard output
     #[arg(long, value_name = "FILE")]
     record: Option<PathBuf>,
     /// Loopback address on which `lab toxic` can change the toxics
@@ -93,12 +95,13 @@ pub(super) async fn run(args: &ProxyArgs) -> Result<ExitCode, String> {
     );
 
     let create = |path: &PathBuf| {
-        std::fs::File::create(path)
+        stdio::create(path)
             .and_then(Writer::recording)
             .map_err(|error| format!("cannot write {}: {error}", path.display()))
     };
     let recording = args.record.as_ref().map(create).transpose()?;
-    let trace = (!args.quiet).then(Writer::trace);
+    let is_quiet = args.quiet || args.record.as_deref().is_some_and(stdio::is_standard);
+    let trace = (!is_quiet).then(Writer::trace);
     let [recorder, tracer] =
         [&recording, &trace].map(|output| output.as_ref().map(|(writer, _)| writer.clone()));
     let observer = Box::new(move |connection, event, notable| {

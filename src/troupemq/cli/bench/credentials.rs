@@ -1,9 +1,8 @@
 //! Reads the clients' passwords from files and the environment.
 
-use std::fs::File;
-use std::io::Read;
 use std::path::Path;
 
+use crate::config::stdio;
 use crate::load::Failure;
 
 /// Not `TROUPEMQ_PASSWORD`, which is for the REST API and must not be sent to any broker under test.
@@ -49,14 +48,12 @@ fn read<T>(
     bytes_max: u64,
     parse: impl FnOnce(Vec<u8>) -> Result<T, String>,
 ) -> Result<T, Failure> {
-    let mut bytes = Vec::new();
-    let parsed =
-        match File::open(path).and_then(|file| file.take(bytes_max + 1).read_to_end(&mut bytes)) {
-            Ok(count) if count as u64 > bytes_max => {
-                Err(format!("the file is larger than {bytes_max} bytes"))
-            }
-            Ok(_) => parse(bytes),
-            Err(error) => Err(error.to_string()),
-        };
+    let parsed = match stdio::read(path, bytes_max) {
+        Ok(bytes) if bytes.len() as u64 > bytes_max => {
+            Err(format!("the file is larger than {bytes_max} bytes"))
+        }
+        Ok(bytes) => parse(bytes),
+        Err(error) => Err(error.to_string()),
+    };
     parsed.map_err(|reason| Failure::Plan(format!("cannot read {}: {reason}", path.display())))
 }

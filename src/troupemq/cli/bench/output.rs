@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 
 use super::{EXIT_CONFIG, EXIT_FAULT, write_line};
+use crate::config::stdio;
 use crate::load::{self, Failure, RunResult};
 
 // The options of all scenarios that name the run, its page and its password file.
@@ -81,7 +82,7 @@ impl Outputs {
 
 impl Destination {
     fn open(path: &Path) -> Result<Self, Failure> {
-        if path == Path::new("-") {
+        if stdio::is_standard(path) {
             return Ok(Self::StandardOutput);
         }
         let failed =
@@ -91,13 +92,20 @@ impl Destination {
 
     fn write(self, what: &'static str, text: &str, out: &mut impl Write) -> Result<(), Failure> {
         match self {
-            Self::StandardOutput => write_line(out, text),
-            Self::File(mut file) => writeln!(file, "{text}").map_err(|error| Failure::Local {
-                what,
-                reason: error.to_string(),
-            })?,
+            Self::StandardOutput => writeln!(out, "{text}").or_else(|error| {
+                // `| head` is no failure.
+                if error.kind() == io::ErrorKind::BrokenPipe {
+                    Ok(())
+                } else {
+                    Err(error)
+                }
+            }),
+            Self::File(mut file) => writeln!(file, "{text}"),
         }
-        Ok(())
+        .map_err(|error| Failure::Local {
+            what,
+            reason: error.to_string(),
+        })
     }
 }
 

@@ -6,11 +6,12 @@ use std::path::PathBuf;
 use clap::Args;
 
 use super::output::{Outputs, check_page_path, fail};
+use crate::config::stdio;
 use crate::load::{Failure, RUNS_MAX, RunResult};
 
 #[derive(Debug, Clone, PartialEq, Eq, Args)]
 pub(crate) struct ReportArgs {
-    /// Up to 8 result files that --json wrote, also in an earlier release
+    /// Up to 8 result files that --json wrote, also in an earlier release; - reads standard input
     #[arg(value_name = "FILE", required = true)]
     files: Vec<PathBuf>,
 
@@ -46,7 +47,8 @@ impl ReportArgs {
         }
         let mut runs = Vec::new();
         for (index, path) in self.files.iter().enumerate() {
-            check_page_path(self.html.as_deref(), Some(path))?;
+            let file = Some(path.as_path()).filter(|path| !stdio::is_standard(path));
+            check_page_path(self.html.as_deref(), file)?;
             let mut run = RunResult::read(path)?;
             let file_name = path
                 .file_stem()

@@ -1,7 +1,7 @@
 //! Reads `mosquitto.conf` and its included files, and groups the lines by what they apply to.
 
-use std::fs::{self, File};
-use std::io::{self, Read};
+use std::fs;
+use std::io;
 use std::path::{self, Path, PathBuf};
 use std::rc::Rc;
 use std::str::FromStr;
@@ -9,7 +9,7 @@ use std::str::FromStr;
 use super::output::Output;
 use super::plugins::Plugins;
 use super::xml;
-use crate::config::{Diagnostic, Level, mosquitto, text};
+use crate::config::{Diagnostic, Level, mosquitto, stdio, text};
 
 /// Bytes in one configuration file.
 const FILE_SIZE_MAX: u64 = 1024 * 1024;
@@ -393,8 +393,7 @@ pub(super) fn files_in(directory: &Path, line: &Line, output: &mut Output) -> Ve
 }
 
 pub(super) fn read_bounded(path: &Path, size_max: u64) -> io::Result<Vec<u8>> {
-    let mut raw = Vec::new();
-    File::open(path)?.take(size_max + 1).read_to_end(&mut raw)?;
+    let raw = stdio::read(path, size_max)?;
     if raw.len() as u64 > size_max {
         Err(io::Error::other(format!("larger than {size_max} bytes")))
     } else {

@@ -1,6 +1,5 @@
 //! `troupemq backup`.
 
-use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -15,8 +14,9 @@ use troupemq_admin::backup::model::{Backup, BackupCounts, BackupState, LeftOut, 
 
 use super::Error;
 use super::api::{Api, CommonArgs, LONG, parse, segment};
-use super::download::{Download, progress_bar};
+use super::download::{self, Download, progress_bar};
 use super::output::{self, or_dash, table};
+use crate::config::stdio;
 
 const POLL: Duration = Duration::from_millis(200);
 
@@ -34,7 +34,7 @@ pub struct BackupArgs {
 enum BackupCommand {
     /// Take a backup and wait until it is complete
     Create {
-        /// Also download it to this new file
+        /// Also download it to this new file, or to standard output with -
         #[arg(short, long, value_name = "FILE")]
         output: Option<PathBuf>,
     },
@@ -45,7 +45,7 @@ enum BackupCommand {
     /// A file is uploaded and checked first. A damaged one changes nothing. Items that are neither
     /// restored, nor present, nor expired are listed, and the exit status is then 1.
     Restore {
-        /// A backup file on this machine, or the id of a backup that a node holds
+        /// A backup file on this machine, - for standard input, or the id of a backup that a node holds
         #[arg(value_name = "FILE_OR_ID")]
         backup: PathBuf,
         /// Bring back deleted users, roles, revoked certificates and bans, also if this cluster
@@ -62,7 +62,7 @@ enum BackupCommand {
         /// The backup's id
         #[arg(value_name = "ID")]
         id: String,
-        /// The new file
+        /// The new file, or - for standard output
         #[arg(short, long, value_name = "FILE")]
         output: PathBuf,
     },
@@ -78,6 +78,7 @@ const EXAMPLES: &str = "\
 Examples:
   troupemq backup create --output monday.backup
   troupemq backup restore monday.backup --url http://new-cluster:8888
+  kubectl exec troupemq-0 -- troupemq backup create --output - >monday.backup
 
 A terminal shows the progress. Interrupting the command does not stop the cluster's work; see `backup list`.
 
@@ -171,17 +172,16 @@ fn create(api: &Api, path: Option<&Path>, json: bool) -> Result<(), Error> {
         };
         download.run(api, &file_of(&backup.id)?).map_err(kept)?;
     }
-    output::print(json, &answer, || {
-        let size = or_dash(backup.bytes.map(output::bytes));
-        let contents = or_dash(backup.contents.map(describe_counts));
-        let saved = path
-            .map(|path| format!("\nsaved as {}", path.display()))
-            .unwrap_or_default();
-        Ok(format!(
-            "created backup {} on {} ({size}): {contents}{saved}",
-            backup.id, backup.node
-        ))
-    })
+    let size = or_dash(backup.bytes.map(output::bytes));
+    let contents = or_dash(backup.contents.map(describe_counts));
+    let saved = path
+        .map(|path| format!("\n{}", download::saved(path)))
+        .unwrap_or_default();
+    let text = format!(
+        "created backup {} on {} ({size}): {contents}{saved}",
+        backup.id, backup.node
+    );
+    download::report(path, json, &answer, text)
 }
 
 fn list(api: &Api, json: bool) -> Result<(), Error> {
@@ -221,7 +221,8 @@ fn restore(api: &Api, source: &Path, access: Option<bool>, json: bool) -> Result
             source.display()
         ))
     };
-    let id = if source.exists() {
+    let is_file = stdio::is_standard(source) || source.exists();
+    let id = if is_file {
         upload(api, source)?
     } else {
         source.to_str().ok_or_else(neither)?.to_owned()
@@ -234,7 +235,7 @@ fn restore(api: &Api, source: &Path, access: Option<bool>, json: bool) -> Result
             // A damaged backup is listed, and the refusal says what is wrong with it.
             Error::Refused {
                 status: 400 | 404, ..
-            } if !source.exists() && api.get(&path).is_err() => neither(),
+            } if !is_file && api.get(&path).is_err() => neither(),
             other => other,
         })?;
     let (answer, backup) = finish(api, started).map_err(|error| {
@@ -329,7 +330,7 @@ fn describe_restore(backup: &Backup) -> String {
 fn upload(api: &Api, path: &Path) -> Result<String, Error> {
     let unreadable =
         |error: io::Error| Error::Usage(format!("cannot read {}: {error}", path.display()));
-    let file = File::open(path).map_err(unreadable)?;
+    let file = stdio::open(path).map_err(unreadable)?;
     let metadata = file.metadata().map_err(unreadable)?;
     if metadata.is_dir() {
         return Err(unreadable(io::ErrorKind::IsADirectory.into()));

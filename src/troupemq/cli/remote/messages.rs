@@ -1,8 +1,7 @@
 //! `troupemq pub` and `troupemq sub`. Their short options are those of Mosquitto's clients.
 
 use std::ffi::OsString;
-use std::fs::File;
-use std::io::{self, BufRead, BufReader, IsTerminal, Read};
+use std::io::{self, BufRead, BufReader, IsTerminal};
 use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -15,6 +14,7 @@ use super::Error;
 use super::api::{Api, ApiArgs, parse};
 use super::output::{self, visible};
 use crate::cli::write_line;
+use crate::config::stdio;
 use troupemq_admin::rest::model::{MessageView, PayloadEncoding, escape_json};
 use troupemq_http::console::model::{PAYLOAD_BYTES_MAX, decode_payload, encode_base64};
 
@@ -179,19 +179,12 @@ fn payload(arguments: &PubArgs) -> Result<Vec<u8>, Error> {
             .map(|message| message.as_bytes().to_vec())
             .unwrap_or_default());
     };
-    let mut bytes = Vec::new();
-    let limit = PAYLOAD_BYTES_MAX as u64 + 1;
-    let read = if path.as_os_str() == "-" {
-        io::stdin().take(limit).read_to_end(&mut bytes)
-    } else {
-        File::open(path).and_then(|file| file.take(limit).read_to_end(&mut bytes))
-    };
-    match read {
+    match stdio::read(path, PAYLOAD_BYTES_MAX as u64) {
         Err(error) => Err(Error::Usage(format!(
             "cannot read {}: {error}",
             path.display()
         ))),
-        Ok(0..=PAYLOAD_BYTES_MAX) => Ok(bytes),
+        Ok(bytes) if bytes.len() <= PAYLOAD_BYTES_MAX => Ok(bytes),
         Ok(_) => Err(Error::Usage(format!(
             "{} is larger than 1 MiB; publish it with an MQTT client",
             path.display()

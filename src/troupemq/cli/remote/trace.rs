@@ -74,7 +74,7 @@ enum TraceCommand {
         /// The recording's name
         #[arg(value_name = "NAME")]
         name: String,
-        /// The new file
+        /// The new file, or - for standard output
         #[arg(short, long, value_name = "FILE")]
         output: PathBuf,
     },

@@ -1,7 +1,7 @@
 //! `troupemq user`, `role` and `certificate`.
 
-use std::collections::BTreeMap;
-use std::io::{self, IsTerminal};
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, IsTerminal, Write};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::Duration;
@@ -15,10 +15,11 @@ use serde_json::{Value, json};
 
 use super::Error;
 use super::api::{Api, CommonArgs, LONG, page_size, parse, read_secret, segment};
-use super::download::Download;
+use super::download::{self, Download};
 use super::output::{self, or_dash, table, time, visible};
 use crate::auth::certificate::fingerprint;
 use crate::cli::write_line;
+use crate::config::stdio;
 use crate::config::tls::{ClientCertificate, signed_content};
 use troupemq_admin::rest::model::{
     GeneratedLogin, RevokedCertificate, RolePermission, User, UserRole,
@@ -125,7 +126,8 @@ enum UserCommand {
     Delete(Name),
     /// Add or update many users at once; a file with a mistake changes nothing
     Import {
-        /// CSV with a header, EMQX's JSON, File RBAC's credentials.xml, or a Mosquitto password file
+        /// CSV with a header, EMQX's JSON, File RBAC's credentials.xml, or a Mosquitto password
+        /// file; - reads standard input
         #[arg(value_name = "FILE")]
         file: PathBuf,
         /// The role of the new users for which the file names none
@@ -135,7 +137,7 @@ enum UserCommand {
         #[arg(long, value_name = "TYPE")]
         password_type: Option<String>,
         /// Generate a password for each new user that has none in the file, and save these logins
-        /// as a new CSV file
+        /// as a new CSV file, or print them with -
         #[arg(long, value_name = "OUTPUT")]
         generate_passwords: Option<PathBuf>,
         /// Generate a password for every user in the file, even if it has one
@@ -432,13 +434,9 @@ fn delete(api: &Api, path: &str, done: &str, json: bool) -> Result<(), Error> {
 }
 
 fn read_file(path: &Path) -> Result<Vec<u8>, Error> {
-    let mut bytes = Vec::new();
-    let read = std::fs::File::open(path).and_then(|file| {
-        io::Read::read_to_end(&mut io::Read::take(file, FILE_BYTES_MAX + 1), &mut bytes)
-    });
-    match read {
-        Ok(0) => Err(Error::Usage(format!("{} is empty", path.display()))),
-        Ok(length) if length as u64 <= FILE_BYTES_MAX => Ok(bytes),
+    match stdio::read(path, FILE_BYTES_MAX) {
+        Ok(bytes) if bytes.is_empty() => Err(Error::Usage(format!("{} is empty", path.display()))),
+        Ok(bytes) if bytes.len() as u64 <= FILE_BYTES_MAX => Ok(bytes),
         Ok(_) => Err(Error::Usage(format!(
             "{} is larger than 64 MiB; split it",
             path.display()
@@ -469,20 +467,16 @@ fn import(
         None => (send_import(api, request())?, String::new()),
         Some(path) => {
             let (answer, count) = import_with_passwords(api, request, path)?;
-            let path = path.display();
-            (
-                answer,
-                format!("\ngenerated passwords: {count}, saved as {path}"),
-            )
+            let saved = download::saved(path);
+            (answer, format!("\ngenerated passwords: {count}, {saved}"))
         }
     };
     warn(&answer);
-    output::print(json, &answer, || {
-        Ok(format!(
-            "imported users: {} ({} existed); roles: {}{saved}",
-            answer["users"], answer["updated"], answer["roles"]
-        ))
-    })
+    let text = format!(
+        "imported users: {} ({} existed); roles: {}{saved}",
+        answer["users"], answer["updated"], answer["roles"]
+    );
+    download::report(logins_path, json, &answer, text)
 }
 
 /// Saves the passwords of a dry run, and then imports with the same seed. So an interruption loses
@@ -492,8 +486,13 @@ fn import_with_passwords(
     request: impl Fn() -> RequestBuilder,
     path: &Path,
 ) -> Result<(Value, usize), Error> {
-    let file = Download::prepare(path)?;
-    let shown = path.display();
+    let file = Download::prepare_text(path)?;
+    let is_printed = stdio::is_standard(path);
+    let shown = if is_printed {
+        "the output".into()
+    } else {
+        path.to_string_lossy()
+    };
     let seed = Alphanumeric.sample_string(&mut rand::rng(), 48);
     let request = || request().header("troupemq-password-seed", &seed);
     let planned = take_logins(&mut send_import(api, request().query(&[("dryRun", true)]))?)?;
@@ -503,26 +502,54 @@ fn import_with_passwords(
         ))
     })?;
     let mut answer = send_import(api, request()).inspect_err(|error| {
-        if matches!(error, Error::Refused { status: ..500, .. }) {
-            let _ = std::fs::remove_file(path);
-        } else {
-            let advice = "has the passwords; keep it in case the import takes effect";
-            write_line(
-                &mut io::stderr(),
-                format_args!("troupemq: {shown} {advice}"),
-            );
-        }
+        let advice = match (
+            matches!(error, Error::Refused { status: ..500, .. }),
+            is_printed,
+        ) {
+            (true, false) => {
+                let _ = std::fs::remove_file(path);
+                return;
+            }
+            (true, true) => "has passwords that have not taken effect; discard it",
+            (false, _) => "has the passwords; keep it in case the import takes effect",
+        };
+        write_line(
+            &mut io::stderr(),
+            format_args!("troupemq: {shown} {advice}"),
+        );
     })?;
     let logins = take_logins(&mut answer)?;
     // Another operator may have added or deleted a user between the two requests.
     if logins != planned {
-        std::fs::write(path, logins_csv(&logins)).map_err(|error| {
+        let corrected = if is_printed {
+            print_corrections(&planned, &logins)
+        } else {
+            std::fs::write(path, logins_csv(&logins))
+        };
+        corrected.map_err(|error| {
             Error::Failed(format!(
                 "the users were imported, but their passwords cannot be saved: {error}; import the new users again with --replace-passwords"
             ))
         })?;
     }
     Ok((answer, logins.len()))
+}
+
+/// Printed rows cannot be replaced. So this appends the missing ones, and warns of the wrong ones.
+fn print_corrections(printed: &[GeneratedLogin], logins: &[GeneratedLogin]) -> io::Result<()> {
+    let [old, new] =
+        [printed, logins].map(|all| all.iter().map(login_row).collect::<BTreeSet<_>>());
+    for login in printed.iter().filter(|it| !new.contains(&login_row(it))) {
+        let name = visible(&login.name);
+        write_line(
+            &mut io::stderr(),
+            format_args!(
+                "troupemq: warning: {name} was changed meanwhile, so its first row has not taken effect"
+            ),
+        );
+    }
+    new.difference(&old)
+        .try_for_each(|row| io::stdout().write_all(row.as_bytes()))
 }
 
 /// Prints the progress while it waits, and the file's mistakes.
@@ -579,15 +606,17 @@ fn take_logins(answer: &mut Value) -> Result<Vec<GeneratedLogin>, Error> {
 
 fn logins_csv(logins: &[GeneratedLogin]) -> String {
     let mut csv = "username,password\n".to_owned();
-    for GeneratedLogin { name, password } in logins {
-        if name.contains([',', '"']) {
-            csv.extend(["\"", &name.replace('"', "\"\""), "\""]);
-        } else {
-            csv.push_str(name);
-        }
-        csv.extend([",", password.0.as_str(), "\n"]);
-    }
+    csv.extend(logins.iter().map(login_row));
     csv
+}
+
+fn login_row(GeneratedLogin { name, password }: &GeneratedLogin) -> String {
+    let password = password.0.as_str();
+    if name.contains([',', '"']) {
+        format!("\"{}\",{password}\n", name.replace('"', "\"\""))
+    } else {
+        format!("{name},{password}\n")
+    }
 }
 
 fn warn(answer: &Value) {
@@ -694,7 +723,7 @@ impl Certificate {
     /// Returns the API's path, and the certificate if a file was given.
     fn find(&self) -> Result<(String, Option<ClientCertificate>), Error> {
         let file = Path::new(&self.given);
-        if !file.exists() && !self.given.contains(['/', '.']) {
+        if !stdio::is_standard(file) && !file.exists() && !self.given.contains(['/', '.']) {
             return Ok((format!("{REVOKED}/{}", segment(&self.given)?), None));
         }
         let found = ClientCertificate::find(&read_file(file)?)
