@@ -76,10 +76,18 @@ fn passwords_backups_and_archives_pass_through_pipes() {
         "username,password\ncar-1,",
     );
     assert_eq!(imported.stdout.lines().count(), 3, "{imported:?}");
-    assert!(imported.stderr.contains("imported users: 2"), "{imported:?}");
-    let connect = format!("troupemq bench connect {} --clients 2 --hold 0", node.mqtt());
+    assert!(
+        imported.stderr.contains("imported users: 2"),
+        "{imported:?}"
+    );
+    let connect = format!(
+        "troupemq bench connect {} --clients 2 --hold 0",
+        node.mqtt()
+    );
     shell.prints(
-        &format!("cat logins.csv | {connect} --logins - --json - | troupemq bench report - --html -"),
+        &format!(
+            "cat logins.csv | {connect} --logins - --json - | troupemq bench report - --html -"
+        ),
         "</html>",
     );
     shell.prints(
@@ -108,7 +116,10 @@ fn passwords_backups_and_archives_pass_through_pipes() {
     );
     shell.prints("remote user delete car-2", "deleted");
     shell.fails("head -c -9 backup | remote backup restore -", 1, "backup");
-    shell.prints("cat backup | remote backup restore - --with-access", "car-2");
+    shell.prints(
+        "cat backup | remote backup restore - --with-access",
+        "car-2",
+    );
 
     shell.prints(
         "remote diagnostics create --output - >archive; head -c 2 archive; ! grep -a 'created archive' archive",
