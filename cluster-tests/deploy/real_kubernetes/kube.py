@@ -15,6 +15,8 @@ KUBECONFIG = f"{os.environ['TROUPEMQ_LOCAL_STATE']}/kubeconfig" if LOCAL else os
 IMAGE = "troupemq:under-test" if LOCAL else os.environ.get("TROUPEMQ_IMAGE", "")
 PROGRAM = Path(os.environ.get("TROUPEMQ_BIN", REPOSITORY / "target/release/troupemq")).resolve()
 CONTROL = REPOSITORY / "cluster-tests/deploy/real_kubernetes/local/control.sh"
+# Whether the local cluster starts with the feature gate MaxUnavailableStatefulSet.
+MAX_UNAVAILABLE = os.environ.get("MAX_UNAVAILABLE") == "true"
 # Seconds allowed for a command or a condition.
 PATIENCE = 300
 

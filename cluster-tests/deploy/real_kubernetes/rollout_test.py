@@ -1,18 +1,67 @@
-"""A deleted pod waits while the majority needs it, and pods that all stop do not wait."""
+"""A rollout ends and stops one pod at a time, a deleted pod waits while the majority needs it, and pods that all stop do not wait."""
 
 import contextlib
 import time
+import unittest
 from collections.abc import Callable, Iterator
 
 from clients import Backlog
 from guide import follow
-from kube import local_only, report, run, until
-from release import ReleaseTest
+from kube import CONTROL, LOCAL, MAX_UNAVAILABLE, local_only, report, run, until
+from release import ReleaseTest, is_ready
 from traffic import traffic
 
 WAITS = "troupemq-2 delays its stop, because the majority needs it: it waits for troupemq-0"
 # Seconds for a stop without a wait. The chart's default wait is 300 s.
 QUICK = 60
+
+
+class Strategy(ReleaseTest):
+    def roll_out(self, what: str, serving_min: int, begin: Callable[[], object]) -> None:
+        """Asserts that all pods are replaced, and that this many are in the Service meanwhile."""
+        before, started = self.release.uids(), time.monotonic()
+        begin()
+
+        def is_replaced() -> bool:
+            pods = self.release.pods().values()
+            serving = [pod["metadata"]["uid"] for pod in pods if is_ready(pod)]
+            self.assertGreaterEqual(len(serving), serving_min, what)
+            return len(set(serving) - before) == 3
+
+        until(f"{what} ends", is_replaced, every=0.5)
+        self.release.wait_rollout()
+        report(f"{what}: {time.monotonic() - started:.0f} s")
+
+    def restart(self) -> None:
+        self.release.kubectl("rollout", "restart", "statefulset/troupemq")
+
+    def restart_without_first_pod(self) -> None:
+        self.release.kubectl("delete", "pod", "troupemq-0", "--wait=false")
+        self.restart()
+
+    def test_rollouts_end_and_invalid_values_reach_no_pod(self) -> None:
+        # Another cluster is tested with the feature gates that it has.
+        gates = ("true", "false") if LOCAL else ("",)
+        if LOCAL:
+            self.addCleanup(run, CONTROL, "max-unavailable", str(MAX_UNAVAILABLE).lower())
+        self.release.install({"minReadySeconds": 10, "shutdown": {"noticeSeconds": 2}})
+        with traffic(self.release):
+            for gate in gates:
+                if gate:
+                    run(CONTROL, "max-unavailable", gate)
+                self.roll_out(f"a rollout with MaxUnavailableStatefulSet={gate}", 2, self.restart)
+                self.roll_out("a rollout while pod 0 is down", 1, self.restart_without_first_pod)
+
+        # The upgrade also needs a Secret that does not exist yet.
+        before = self.release.get("statefulset", "troupemq")["metadata"]["generation"]
+        invalid = {"restApi": {"enabled": True}, "extraConfig": "<mqtt><keep-alive><policy>none</policy></keep-alive></mqtt>"}
+        self.assertNotEqual(self.release.try_upgrade(invalid).returncode, 0)
+        self.assertIn("keep-alive/policy", follow(self.release, "Invalid values", 0))
+        self.release.upgrade({"cluster": {"bootstrap": "manual"}})
+        # Without a number, Helm goes back to the refused revision.
+        self.assertIn("troupemq-check", self.release.try_helm("rollback", "troupemq").stderr)
+        self.assertEqual(self.release.get("statefulset", "troupemq")["metadata"]["generation"], before)
+        self.release.helm("rollback", "troupemq", "1")
 
 
 @local_only
@@ -37,6 +86,7 @@ class Rollout(ReleaseTest):
         report(f"{what}: {took:.0f} s")
         self.assertLess(took, QUICK, what)
 
+    @unittest.skipIf(MAX_UNAVAILABLE, "with this feature gate, the controller itself waits")
     def test_a_rollout_waits_for_a_pod_that_is_down(self) -> None:
         self.release.install()
         with traffic(self.release):

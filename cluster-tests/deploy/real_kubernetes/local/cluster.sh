@@ -9,6 +9,7 @@
 #
 #   TROUPEMQ_LOCAL_PACKAGES   where the programs are kept between runs (default .cache/kubernetes)
 #   TROUPEMQ_LOCAL_LOGS       where the logs go (default target/kubernetes-logs)
+#   MAX_UNAVAILABLE           `true` turns on the feature gate MaxUnavailableStatefulSet
 #
 # Exits with the command's status, or with 77 if this host cannot run the cluster.
 set -euo pipefail

@@ -46,10 +46,8 @@ start_control_plane() {
     --service-account-issuer https://kubernetes.default.svc --service-account-key-file "$state/server.key" \
     --service-account-signing-key-file "$state/server.key" &>"$logs/apiserver.log" &
   wait_for 180 kubectl get --raw /readyz
-  local shared=(--kubeconfig "$KUBECONFIG" --leader-elect=false --secure-port 0)
-  kube-scheduler "${shared[@]}" &>"$logs/scheduler.log" &
-  kube-controller-manager "${shared[@]}" --root-ca-file "$state/server.crt" --flex-volume-plugin-dir /run/flex \
-    --service-account-private-key-file "$state/server.key" &>"$logs/controller-manager.log" &
+  kube-scheduler --kubeconfig "$KUBECONFIG" --leader-elect=false --secure-port 0 &>"$logs/scheduler.log" &
+  "$scripts/control.sh" max-unavailable "${MAX_UNAVAILABLE:-false}"
 }
 
 # Every machine can mount every volume, as with network disks. The type is `local` because `hostPath` ignores fsGroup.

@@ -5,6 +5,7 @@
 #        control.sh power-off MACHINE        unplugs the machine and kills its processes; peers get no FIN or RST
 #        control.sh power-on MACHINE         starts it with its disk
 #        control.sh dns-cache SECONDS        restarts CoreDNS with this TTL for answers and for missing names
+#        control.sh max-unavailable BOOLEAN  restarts the controllers with the feature gate MaxUnavailableStatefulSet
 set -euo pipefail
 # shellcheck source-path=SCRIPTDIR source=common.sh
 . "$(dirname "$0")/common.sh"
@@ -67,13 +68,27 @@ power_off() {
   ip netns delete "$1"
 }
 
-dns_cache() {
-  local cache="cache $1" previous
-  [ "$1" != 0 ] || cache=
-  if previous=$(cat "$state/coredns.pid" 2>/dev/null); then
+# stop NAME: ends the process in NAME.pid, if there is one.
+stop() {
+  local previous
+  if previous=$(cat "$state/$1.pid" 2>/dev/null); then
     kill -KILL "$previous"
     wait_for 10 test ! -e "/proc/$previous/fd/1"
   fi
+}
+
+max_unavailable() {
+  stop controllers
+  kube-controller-manager --kubeconfig "$KUBECONFIG" --leader-elect=false --secure-port 0 \
+    --feature-gates "MaxUnavailableStatefulSet=$1" --root-ca-file "$state/server.crt" --flex-volume-plugin-dir /run/flex \
+    --service-account-private-key-file "$state/server.key" </dev/null &>>"$logs/controller-manager.log" &
+  echo $! >"$state/controllers.pid"
+}
+
+dns_cache() {
+  local cache="cache $1"
+  [ "$1" != 0 ] || cache=
+  stop coredns
   cat >"$state/Corefile" <<COREFILE
 . {
   bind $control_address
@@ -101,6 +116,7 @@ case ${1:-}:$# in
   power-on:2) power_on "$2" ;;
   power-off:2) power_off "$2" ;;
   dns-cache:2) dns_cache "$2" ;;
+  max-unavailable:2) max_unavailable "$2" ;;
   *)
     sed -n '/^# usage/,/^set/s/^# //p' "$0" >&2
     exit 2

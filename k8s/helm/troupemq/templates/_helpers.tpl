@@ -162,6 +162,11 @@ all
 {{- include "troupemq.checkSecrets" . -}}
 {{- include "troupemq.checkNodePorts" . -}}
 {{- include "troupemq.checkProxies" . -}}
+{{- range splitList "," .Values.logLevel -}}
+{{- if not (regexMatch `^(?i)([a-z0-9_:]+=)?(off|error|warn|info|debug|trace|[0-5])$` .) -}}
+{{- fail (printf "logLevel has %q, with which no pod would start: use a level such as info, or a filter such as info,troupemq::cluster=debug" .) -}}
+{{- end -}}
+{{- end -}}
 {{- range $label, $_ := .Values.commonLabels -}}
 {{- if or (hasKey (include "troupemq.ownLabels" $ | fromYaml) $label) (eq $label "app.kubernetes.io/component") -}}
 {{- fail (printf "commonLabels has %s, which the chart sets itself: remove it" $label) -}}

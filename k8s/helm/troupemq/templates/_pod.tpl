@@ -196,10 +196,10 @@ roll back to it. Empty if the files come near the limit of 256 KiB for annotatio
 {{- end }}
 {{- end -}}
 
-{{/* A checksum of everything that `troupemq config check` depends on. */}}
+{{/* A checksum of everything that the Job of the configuration check depends on. */}}
 {{- define "troupemq.checkedInputs" -}}
 {{- $parts := list -}}
-{{- range list "configFiles" "containerBasics" "env" "configMounts" "configVolumes" -}}
+{{- range list "configFiles" "hookPodBasics" "containerBasics" "env" "configMounts" "configVolumes" -}}
 {{- $parts = append $parts (include (printf "troupemq.%s" .) $) -}}
 {{- end -}}
 {{- join "\n" $parts | sha256sum -}}

@@ -14,13 +14,17 @@ metadata:
 spec:
   replicas: {{ .Values.replicas }}
   serviceName: {{ $name }}-peers
-  # Pods must start in parallel, because they wait for a majority to become ready. A rolling update
-  # then deletes the next pod even if another is down, so that pod delays its stop while the
-  # majority needs it (TROUPEMQ_MAJORITY_WAIT).
+  # Pods must start in parallel, because they wait for a majority to become ready. Before Kubernetes
+  # 1.37, a rolling update then deletes the next pod even if another is down, so that pod delays its
+  # stop while the majority needs it (TROUPEMQ_MAJORITY_WAIT).
   podManagementPolicy: Parallel
+  # Kubernetes 1.37 deletes all old pods that are not available at once. So there must be no
+  # minReadySeconds, during which a serving pod is not available. And without a partition, a deleted
+  # pod can return with the old revision and be deleted again forever.
   updateStrategy:
     type: RollingUpdate
-  minReadySeconds: {{ .Values.minReadySeconds }}
+    rollingUpdate:
+      partition: 0
   persistentVolumeClaimRetentionPolicy:
     whenDeleted: {{ .Values.persistence.whenDeleted }}
     whenScaled: {{ .Values.persistence.whenScaled }}
