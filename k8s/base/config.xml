@@ -77,7 +77,6 @@
 
     <mqtt>
         <queued-messages>
-            <!-- A subscriber that returns within this many seconds finds all its messages. -->
             <grace-period>300</grace-period>
         </queued-messages>
     </mqtt>

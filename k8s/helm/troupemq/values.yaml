@@ -192,7 +192,7 @@ authentication:
     # -- What a client may do if nothing else gives it permissions: NONE or ALL. It is required in
     # that case.
     withoutPermissions: ""
-  # Logins from a table, beside the users above; see docs/postgresql.md.
+  # Logins from a table, beside the users above; see docs/postgresql-logins.md.
   postgresql:
     # -- Asks the database. It needs `passwordQuery`, and `existingSecret` or `url`.
     enabled: false
@@ -437,8 +437,16 @@ backups:
   # -- The number of scheduled backups to keep. All of them can be on one volume.
   keep: 7
 
-# -- Seconds that a subscriber may be away while its queue grows beyond max-queue-size. With 0, that
-# limit always applies. See docs/queues.md.
+# -- The longest time for which the session of an absent client is kept, with its queue. Null means
+# as long as the client asks for, which can be forever.
+maxSessionExpirySeconds: null
+# -- The largest MQTT packet that a client may send. Null means the limit of MQTT, 256 MiB.
+maxPacketSizeBytes: null
+# -- The number of messages beyond which a queue drops new ones. With null, a stored queue drops
+# nothing while its session lasts. See docs/queues.md.
+maxQueueSize: null
+# -- Seconds that a subscriber may be away while its queue grows beyond maxQueueSize. With 0, that
+# limit always applies.
 queueGracePeriodSeconds: 300
 
 # -- Extra elements inside <hivemq> in config.xml; see docs/configuration.md. Do not repeat sections
@@ -454,9 +462,9 @@ extraVolumes: []
 extraVolumeMounts: []
 
 configCheck:
-  # -- Before an upgrade changes any pod, a Job checks the new configuration with the new image. The
-  # Job needs the Secrets and volumes named in these values, so disable it if the same upgrade
-  # creates them.
+  # -- Before an upgrade, a rollback or a sync of Argo CD changes any pod, a Job checks the new
+  # configuration with the new image. The Job needs your own Secrets and volumes that these values
+  # name, so disable it if the same upgrade creates them.
   enabled: true
   # -- Seconds allowed for the Job, including the image pull.
   timeoutSeconds: 240
@@ -469,6 +477,8 @@ tests:
   certificateSecret: ""
   # -- Options of `troupemq bench fleet`, such as [--devices=300]. With any, the test also runs a fleet.
   fleet: []
+  # -- Renders the pod of k8s/bench.sh, which sets this value itself.
+  benchPod: false
 
 http:
   # -- Port for metrics, the status page and health. It has no authentication; the NetworkPolicy
@@ -527,9 +537,6 @@ probes:
     timeoutSeconds: 3
     # -- Consecutive failures before the pod is removed from the Services.
     failureThreshold: 2
-# -- Seconds a pod must be ready to count as available. With parallel pods, as here, older versions
-# of Kubernetes continue a rolling update without waiting for that.
-minReadySeconds: 10
 
 persistence:
   # -- Size of each pod's volume. Volumes are mandatory: without them, restarting all pods would
@@ -583,6 +590,9 @@ topologySpread:
 service:
   # -- ClusterIP or NodePort.
   type: ClusterIP
+  # -- PreferSameNode sends a client to the pod on its own machine, if that has one. The client then
+  # never waits for a pod on a dead machine, but the load is uneven. It needs Kubernetes 1.34.
+  trafficDistribution: ""
   # -- Fixed node ports by port name, such as {mqtt: 31883}. The names are mqtt, websocket, mqtts, wss,
   # sse, kubemq-mqtt and kubemq-grpc. Kubernetes chooses the ports that you leave out.
   nodePorts: {}

@@ -112,22 +112,56 @@ with your own users or authenticators, so those get the minimum.
 {{- end -}}
 {{- end -}}
 
-{{/* A file can have only one <mqtt>. So that of extraConfig gets the grace period, unless it sets one. */}}
+{{/* The values that become elements of <mqtt>, as a YAML list. `number` is a string, so that it stays an integer. */}}
+{{- define "troupemq.mqttSettings" -}}
+{{- range list
+  (list "maxSessionExpirySeconds" "session-expiry" "max-interval")
+  (list "maxPacketSizeBytes" "packets" "max-packet-size")
+  (list "maxQueueSize" "queued-messages" "max-queue-size")
+  (list "queueGracePeriodSeconds" "queued-messages" "grace-period")
+}}
+{{- $number := index $.Values (first .) }}
+{{- if not (kindIs "invalid" $number) }}
+- {value: {{ index . 0 }}, section: {{ index . 1 }}, element: {{ index . 2 }}, number: "{{ int64 $number }}"}
+{{- end }}
+{{- end }}
+{{- end -}}
+
+{{/* The <mqtt> of a release whose extraConfig has none. */}}
+{{- define "troupemq.mqtt" -}}
+{{- $sections := dict -}}
+{{- range include "troupemq.mqttSettings" . | fromYamlArray -}}
+{{- $_ := set $sections .section (append (get $sections .section | default list) .) -}}
+{{- end -}}
+<mqtt>
+    {{- range $section, $settings := $sections }}
+    <{{ $section }}>
+        {{- range $settings }}
+        <{{ .element }}>{{ .number }}</{{ .element }}>
+        {{- end }}
+    </{{ $section }}>
+    {{- end }}
+</mqtt>
+{{- end -}}
+
+{{/* A file can have only one <mqtt>. So that of extraConfig gets these settings. Its own grace period replaces the default. */}}
 {{- define "troupemq.extraConfig" -}}
-{{- $text := regexReplaceAll `<(mqtt|queued-messages)\s*/>` (include "troupemq.extraWithResources" .) "<${1}></${1}>" -}}
-{{- $queues := regexFind `(?s)<queued-messages\s*(/>|>.*?</queued-messages)` (include "troupemq.extraElements" .) -}}
-{{- $seconds := .Values.queueGracePeriodSeconds | int -}}
-{{- $grace := printf "<grace-period>%d</grace-period>" $seconds -}}
-{{- if regexMatch `<grace-period\b` $queues -}}
-{{- if ne $seconds 300 -}}
-{{- fail "queueGracePeriodSeconds and <grace-period> in extraConfig are mutually exclusive: set only one" -}}
+{{- $text := include "troupemq.extraWithResources" . -}}
+{{- range include "troupemq.mqttSettings" . | fromYamlArray -}}
+{{- $text = regexReplaceAll (printf `<(mqtt|%s)\s*/>` .section) $text "<${1}></${1}>" -}}
+{{- $section := regexFind (printf `(?s)<%s\s*>.*?</%s` .section .section) (regexReplaceAll `(?s)<!--.*?-->` $text "") -}}
+{{- $element := printf "<%s>%s</%s>" .element .number .element -}}
+{{- if regexMatch (printf `<%s\b` .element) $section -}}
+{{- if ne $element "<grace-period>300</grace-period>" -}}
+{{- fail (printf "%s and <%s> in extraConfig are mutually exclusive: set only one" .value .element) -}}
+{{- end -}}
+{{- else if $section -}}
+{{- $text = regexReplaceAll (printf `<%s\s*>` .section) $text (printf "<%s>%s" .section $element) -}}
+{{- else -}}
+{{- $text = regexReplaceAll `<mqtt\s*>` $text (printf "<mqtt><%s>%s</%s>" .section $element .section) -}}
+{{- end -}}
 {{- end -}}
 {{- $text -}}
-{{- else if $queues -}}
-{{- regexReplaceAll `<queued-messages\s*>` $text (printf "<queued-messages>%s" $grace) -}}
-{{- else -}}
-{{- regexReplaceAll `<mqtt\s*>` $text (printf "<mqtt><queued-messages>%s</queued-messages>" $grace) -}}
-{{- end -}}
 {{- end -}}
 
 {{/* With default values, this must equal k8s/base/config.xml. */}}
@@ -308,12 +342,7 @@ with your own users or authenticators, so those get the minimum.
     {{- end }}
     {{- if not (regexMatch `<mqtt[\s/>]` (include "troupemq.extraElements" .)) }}
 
-    <mqtt>
-        <queued-messages>
-            <!-- A subscriber that returns within this many seconds finds all its messages. -->
-            <grace-period>{{ .Values.queueGracePeriodSeconds | int }}</grace-period>
-        </queued-messages>
-    </mqtt>
+    {{ include "troupemq.mqtt" . | indent 4 | trim }}
     {{- end }}
 
     <mqtt-addons>

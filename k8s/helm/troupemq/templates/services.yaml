@@ -67,6 +67,9 @@ metadata:
   {{- end }}
 spec:
   type: {{ .Values.service.type }}
+  {{- with .Values.service.trafficDistribution }}
+  trafficDistribution: {{ . }}
+  {{- end }}
   selector:
     {{- include "troupemq.selector" . | nindent 4 }}
   {{- include "troupemq.clientServicePorts" (list . .Values.service.nodePorts) | nindent 2 }}
