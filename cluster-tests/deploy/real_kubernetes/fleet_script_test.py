@@ -1,4 +1,4 @@
-"""k8s/fleet.sh on the chart's default values. tutorial_test.py runs it with TLS, and through a failover."""
+"""k8s/fleet.sh on the chart's default values. production_test.py runs it with TLS and built-in users, and through a failover."""
 
 from guide import execute
 from release import ReleaseTest
@@ -12,4 +12,4 @@ class FleetScript(ReleaseTest):
             printed = execute(self.release, "fleet.sh", script)
             self.assertIn(text, printed)
             self.assertIn(f"exit status {status}", printed)
-            self.assertNotIn("troupemq-fleet", self.release.kubectl("get", "pods"))
+            self.assertNotIn("troupemq-bench", self.release.kubectl("get", "pods"))

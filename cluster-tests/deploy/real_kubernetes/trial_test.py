@@ -19,7 +19,7 @@ class Trial(ReleaseTest):
         self.assertIn("BUILD=quick", calls[0])
         self.assertRegex(printed.splitlines()[-1], r"^Nothing is missing and no state is wrong after [1-9]\d* lost connections")
         self.assertRegex(printed, r"lifecycle events missing +0\n")
-        self.assertNotIn("troupemq-fleet", self.release.kubectl("get", "pods"))
+        self.assertNotIn("troupemq-bench", self.release.kubectl("get", "pods"))
         self.release.wait_ready()
         self.assertIn("troupemq-2", self.console("api/v1/management/failovers"))
         self.assertIn("<title>", self.console("console/"))

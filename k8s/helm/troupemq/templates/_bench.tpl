@@ -17,7 +17,28 @@
 {{- $settings.loginSecret | default (ternary (include "troupemq.usersSecret" .) "" (not (empty (include "troupemq.hasUsers" .)))) }}
 {{- end -}}
 
-{{/* Takes the root, and a dict with suffix, container, weight, args and optionally deadline. */}}
+{{/* The options for a listener, as a YAML list. Takes the root and the listener. */}}
+{{- define "troupemq.benchOptions" -}}
+{{- $listener := (index . 1).name | default "" }}
+{{- with index . 0 }}
+{{- if eq $listener "websocket" }}
+- --ws={{ .Values.listeners.websocket.path }}
+{{- else if eq $listener "mqtts" }}
+- --tls
+# The certificate need not name the pods.
+- --insecure
+{{- if .Values.tests.certificateSecret }}
+- --cert=/etc/troupemq/client/tls.crt
+- --key=/etc/troupemq/client/tls.key
+{{- end }}
+{{- end }}
+{{- end }}
+{{- end -}}
+
+{{/*
+Takes the root, and a dict with suffix, container, weight and optionally deadline and annotations. With args, the pod
+runs `troupemq bench`. Without them, it waits for `kubectl exec`.
+*/}}
 {{- define "troupemq.benchPod" -}}
 {{- $pod := index . 1 }}
 {{- with index . 0 }}
@@ -36,6 +57,9 @@ metadata:
     linkerd.io/inject: disabled
     helm.sh/hook: test
     helm.sh/hook-weight: {{ quote $pod.weight }}
+    {{- with $pod.annotations }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
 spec:
   restartPolicy: Never
   {{- with $pod.deadline }}
@@ -46,34 +70,31 @@ spec:
   containers:
     - name: {{ $pod.container }}
       {{- include "troupemq.containerBasics" . | nindent 6 }}
+      {{- if $pod.args }}
       args:
         - bench
         {{- toYaml $pod.args | nindent 8 }}
-        {{- if eq ($listener.name | default "") "websocket" }}
-        - --ws={{ .Values.listeners.websocket.path }}
-        {{- else if eq ($listener.name | default "") "mqtts" }}
-        - --tls
-        # The certificate need not name the pods.
-        - --insecure
-        {{- if $settings.certificateSecret }}
-        - --cert=/etc/troupemq/client/tls.crt
-        - --key=/etc/troupemq/client/tls.key
-        {{- end }}
-        {{- end }}
+        {{- include "troupemq.benchOptions" (list . $listener) | indent 8 }}
         {{- if $login }}
         - --user=$(MQTT_USER)
-        - --password=$(MQTT_PASSWORD)
+        {{- end }}
+      {{- else }}
+      # The image has no `sleep`, so the program waits for input.
+      args: [password, hash]
+      stdin: true
+      {{- end }}
+      {{- if $login }}
       env:
-        {{- range list "user" "password" }}
+        {{- range $variable, $key := dict "MQTT_USER" "user" "TROUPEMQ_MQTT_PASSWORD" "password" }}
         # Optional, so that a missing key fails the login at once and does not leave the pod waiting.
-        - name: MQTT_{{ upper . }}
+        - name: {{ $variable }}
           valueFrom:
             secretKeyRef:
               name: {{ $login }}
-              key: {{ . }}
+              key: {{ $key }}
               optional: true
         {{- end }}
-        {{- end }}
+      {{- end }}
       resources:
         {{- include "troupemq.hookResources" . | nindent 8 }}
       {{- with $settings.certificateSecret }}
