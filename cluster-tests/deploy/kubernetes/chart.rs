@@ -120,6 +120,12 @@ fn values_that_cannot_work_are_refused_with_a_message_that_helps() {
             "{queueGracePeriodSeconds: 60, extraConfig: '<mqtt><queued-messages><grace-period>5</grace-period></queued-messages></mqtt>'}",
             "queueGracePeriodSeconds and <grace-period> in extraConfig are mutually exclusive",
         ),
+        (
+            "{maxQueueSize: 9, extraConfig: '<mqtt><queued-messages><max-queue-size>5</max-queue-size></queued-messages></mqtt>'}",
+            "maxQueueSize and <max-queue-size> in extraConfig are mutually exclusive",
+        ),
+        ("maxQueueSize: 0", "at '/maxQueueSize': minimum"),
+        ("logLevel: info,inof", "logLevel has \"inof\""),
         ("fullnameOverride: Broker", "at '/fullnameOverride'"),
         ("authentication: {user: 'a<b'}", "at '/authentication/user'"),
         (
@@ -392,9 +398,11 @@ fn the_values_and_their_schema_have_the_same_keys() {
     paths_of_values(&values, &schema, "", &mut of_values);
     paths_of_schema(&schema, "", &mut of_schema);
     // A subchart gets `global` and `enabled`, and probes accept an optional initial delay.
+    // `minReadySeconds` is accepted and ignored.
     for extra in [
         "/global",
         "/enabled",
+        "/minReadySeconds",
         "/probes/liveness/initialDelaySeconds",
         "/probes/readiness/initialDelaySeconds",
     ] {

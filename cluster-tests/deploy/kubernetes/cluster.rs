@@ -17,8 +17,8 @@ use crate::harness::config::{Config, Files};
 use crate::harness::memory_limit::MIB;
 use crate::harness::node::{Node, private_hosts};
 use crate::harness::permit::{Weight, acquire};
-use crate::harness::script::{python, run};
-use crate::harness::{SOON, http, ports, program, repository, wait};
+use crate::harness::script::run;
+use crate::harness::{SOON, http, ports, program, wait};
 use crate::mqtt::transports::pki::Pki;
 use crate::mqtt::transports::relay::Way;
 use crate::storage::disk::cluster_failures::leave_out;
@@ -506,52 +506,4 @@ async fn with_tls_clients_connect_only_with_the_certificate() {
         client.publish("a", port.as_bytes(), QoS::AtLeastOnce).await;
         assert_eq!(client.text().await, port);
     }
-}
-
-/// `tutorial.sh` runs the commands of docs/tutorial.md and compares their output with the page.
-#[test]
-fn the_tutorial_keeps_a_message_through_a_failover_and_admits_a_storm() {
-    let _permit = acquire(Weight::Cluster);
-    let Some(tools) = tools("tutorial") else {
-        return;
-    };
-    let follow = |arguments: &[&str], password: &str| {
-        let mut command =
-            Command::new(repository().join("cluster-tests/deploy/kubernetes/tutorial.sh"));
-        command
-            .env("TOOLS", tools.bin())
-            .env("PYTHON", python())
-            .env("TROUPEMQ", program())
-            .env("LOGIN", password);
-        succeeded(
-            arguments[0],
-            run(command.args(arguments).current_dir(tools.path()), JOINED),
-        );
-    };
-    let written = |name: &str| {
-        fs::read_to_string(tools.path().join("target/tutorial").join(name)).expect("a file")
-    };
-
-    follow(&["install"], "");
-    let Some(mut pods) = pods("tutorial", &written("values.yaml")) else {
-        return;
-    };
-    pods.manifest
-        .0
-        .extend(tools.objects(&[written("secrets.yaml")]).remove(0).0);
-    (0..3).for_each(|_| pods.launch(3));
-    (0..3).for_each(|ordinal| pods.wait_ready(ordinal));
-    pods.wait_voters(3);
-    let [first, second] = [0, 1].map(|ordinal| pods.at(ordinal, "mqtts").to_string());
-    let users = contents(pods.manifest.get("Secret", "troupemq-users"));
-    follow(
-        &["send", first.as_str(), second.as_str()],
-        &users["password"],
-    );
-    assert!(pods.nodes[0].stop().success());
-    pods.wait_ready(1);
-    follow(
-        &["resume", first.as_str(), second.as_str()],
-        &users["password"],
-    );
 }

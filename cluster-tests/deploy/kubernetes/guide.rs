@@ -15,11 +15,10 @@ use super::tools::{Tools, succeeded, tools};
 
 const WITHIN: Duration = Duration::from_secs(60);
 /// In the order in which their commands run.
-const PAGES: [&str; 4] = [
+const PAGES: [&str; 3] = [
     "docs/kubernetes.md",
     "docs/kubernetes-values.md",
     "docs/kubernetes-operations.md",
-    "docs/kubernetes-secrets.md",
 ];
 
 pub(crate) struct Block {
@@ -97,7 +96,7 @@ fn the_commands_that_need_no_cluster_work_in_their_order() {
         .into_iter()
         .filter(|block| block.info == "sh offline")
         .collect();
-    assert!(offline.len() >= 6, "{}", offline.len());
+    assert!(offline.len() >= 5, "{}", offline.len());
     let script: String = offline.iter().map(|block| block.text.as_str()).collect();
     let mut command = shell(&tools, directory.path());
     let printed = succeeded(
@@ -105,21 +104,15 @@ fn the_commands_that_need_no_cluster_work_in_their_order() {
         run(command.args(["-euo", "pipefail", "-c", &script]), WITHIN),
     );
     assert!(
-        printed.contains("<max-queue-size>10000</max-queue-size>"),
+        printed.contains("<max-interval>604800</max-interval>"),
         "{printed}"
     );
     // The files that the commands wrote must pass schema validation.
     let files = [
         "troupemq-cluster",
         "troupemq-users",
-        "base",
-        "three-nodes",
-        "tls",
         "monitoring",
-        "chart",
         "mutual-tls",
-        "node-tls",
-        "cluster-tls",
     ];
     let texts = files.map(|name| {
         fs::read_to_string(directory.path().join(format!("{name}.yaml"))).expect("a file")
@@ -142,7 +135,7 @@ fn the_commands_that_need_no_cluster_work_in_their_order() {
         users.matches("<user>").count() == 1 && !users.contains("PASSWORD_HASH"),
         "only the operator's own user: {users}"
     );
-    assert!(manifests[5].find("PrometheusRule", "troupemq").is_some());
+    assert!(manifests[2].find("PrometheusRule", "troupemq").is_some());
 }
 
 /// Renders each `helm install` and `helm upgrade` command with the values it sets.
@@ -194,14 +187,15 @@ fn the_commands_in_pods_are_commands_of_the_program() {
             continue;
         };
         seen += 1;
+        let inside = inside.split(['<', '>']).next().unwrap_or_default().trim();
         let mut command = Command::new(program());
         let finished = run(command.args(inside.split(' ')).arg("--help"), WITHIN);
         assert!(
             finished.code == Some(0) && finished.stdout.contains("Usage: troupemq"),
             "{line}: {finished:?}"
         );
-        // `logins.rs` runs the commands that use the REST API.
-        if ["top", "role ", "user "]
+        // `logins.rs` runs the commands that use the REST API, and `config` needs no node.
+        if ["top", "role ", "user ", "config "]
             .iter()
             .any(|start| inside.starts_with(start))
         {

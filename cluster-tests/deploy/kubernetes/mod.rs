@@ -12,6 +12,7 @@ mod objects;
 mod overlays;
 mod platform;
 mod pod;
+mod production;
 mod revisions;
 mod secrets;
 mod services;

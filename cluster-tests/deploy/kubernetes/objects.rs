@@ -446,6 +446,32 @@ fn pods_bootstrap_only_with_a_majority_of_all_replicas() {
     });
 }
 
+/// Kubernetes 1.37 deletes all old pods that are not available at once. Without a partition, it
+/// also recreates a deleted pod from the old revision.
+#[test]
+fn a_serving_pod_is_available_and_a_deleted_pod_gets_the_new_revision() {
+    on_all("rollouts", |Rendered { name, manifest, .. }| {
+        let spec = &manifest.stateful_set()["spec"];
+        assert!(spec["minReadySeconds"].is_null(), "{name}");
+        assert_eq!(
+            spec["updateStrategy"]["rollingUpdate"],
+            serde_json::json!({ "partition": 0 }),
+            "{name}"
+        );
+    });
+}
+
+#[test]
+fn queues_have_a_limit_only_if_the_values_set_one() {
+    on_all("queue limit", |rendered| {
+        let values = rendered.set.map_or("", |set| set.values);
+        for element in ["<max-queue-size>", "<strategy>"] {
+            let is_set = rendered.manifest.config().contains(element);
+            assert_eq!(is_set, values.contains(element), "{}", rendered.name);
+        }
+    });
+}
+
 /// The port in a line that `config check` prints for SSE or gRPC.
 fn service_port(line: &str) -> Option<u16> {
     let (name, value) = line.trim().split_once(' ')?;

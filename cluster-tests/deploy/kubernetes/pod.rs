@@ -190,7 +190,17 @@ fn files(manifest: &Manifest, volume: &str, pki: &Pki) -> BTreeMap<String, Strin
         return BTreeMap::new();
     };
     if let Some(secret) = manifest.find("Secret", name) {
-        return contents(secret);
+        let all = contents(secret);
+        let Some(items) = volume["secret"]["items"].as_array() else {
+            return all;
+        };
+        let file = |item: &Value| {
+            (
+                text(&item["path"]).to_owned(),
+                all[text(&item["key"])].clone(),
+            )
+        };
+        return items.iter().map(file).collect();
     }
     // Created outside the manifests, by cert-manager or an operator.
     let read = |path: PathBuf| fs::read_to_string(path).expect("a file");

@@ -3,9 +3,12 @@
 use serde_json::{Value, json};
 
 use crate::harness::permit::{Weight, acquire};
+use crate::mqtt::transports::pki::Pki;
 
 use super::chart::{Api, installed};
-use super::manifest::{Manifest, list, text};
+use super::manifest::{Manifest, element, list, text};
+use super::pod::Pod;
+use super::sets::{CERT_MANAGER, CLUSTER_TLS};
 use super::tools::{Tools, succeeded, tools};
 
 /// Renders one upgrade per case: the objects in the cluster, and the values.
@@ -162,8 +165,10 @@ fn an_upgrade_checks_a_changed_configuration_first() {
         ),
         (
             "serviceAccount: {name: not-yet}\nextraConfig: <mqtt/>",
-            false,
+            true,
         ),
+        ("restApi: {enabled: true}", true),
+        ("nodeSelector: {disk: fast}", true),
     ];
     let rendered = upgrades(&tools, &cases.map(|(values, _)| (&live[..], values)));
     for ((values, is_checked), manifest) in cases.iter().zip(&rendered) {
@@ -179,6 +184,95 @@ fn an_upgrade_checks_a_changed_configuration_first() {
         rendered[0].config()
     );
     assert_eq!(job["spec"]["volumes"], rendered[0].pod()["spec"]["volumes"]);
+    assert_eq!(job["spec"]["serviceAccountName"], "troupemq");
+}
+
+/// Argo CD renders the chart in this way, and runs the Job before it creates any other object.
+#[test]
+fn the_check_runs_without_the_objects_that_the_chart_creates() {
+    let Some(tools) = tools("stand-ins of the check") else {
+        return;
+    };
+    let _permit = acquire(Weight::Node);
+    let pki = Pki::new();
+    let everything = format!("{CERT_MANAGER}\n{CLUSTER_TLS}\nrestApi: {{enabled: true}}");
+    let invalid = "<mqtt><queued-messages><strategy>drop</strategy></queued-messages></mqtt>";
+    let cases = [
+        (everything.clone(), 0),
+        (format!("{everything}\nextraConfig: {invalid}"), 2),
+        (
+            format!("extraConfig: '<!-- {} -->'", "x".repeat(260_000)),
+            0,
+        ),
+    ];
+    let texts = cases
+        .each_ref()
+        .map(|(values, _)| succeeded("template", tools.template(values, &[])));
+    for (mut manifest, (_, status)) in tools.objects(&texts).into_iter().zip(cases) {
+        let job = manifest.get("Job", "troupemq-check");
+        assert_eq!(
+            job["metadata"]["annotations"]["helm.sh/hook"],
+            "pre-upgrade,pre-rollback"
+        );
+        let mut pod = job["spec"]["template"].clone();
+        let spec = pod["spec"].to_string();
+        assert!(
+            !spec.contains("KeyRef") && !spec.contains("serviceAccountName"),
+            "{spec}"
+        );
+        for volume in list(&pod["spec"]["volumes"]) {
+            assert!(
+                volume["downwardAPI"].is_object()
+                    || volume["secret"]["secretName"] == "troupemq-check",
+                "{volume}"
+            );
+        }
+        pod["spec"]["containers"][0]["args"][1] = "--config".into();
+        let mut objects = manifest.0.iter_mut();
+        objects.find(|it| it["kind"] == "StatefulSet").unwrap()["spec"]["template"] = pod;
+        let root = tempfile::tempdir().expect("a directory");
+        let checked = Pod::new(&manifest, 0, root.path(), &pki).check(&manifest);
+        assert_eq!(checked.code, Some(status), "{}", checked.stderr);
+    }
+}
+
+#[test]
+fn the_limits_join_the_extra_configuration() {
+    let Some(tools) = tools("limits") else {
+        return;
+    };
+    let _permit = acquire(Weight::Node);
+    let limits =
+        "maxSessionExpirySeconds: 0, maxPacketSizeBytes: 4194304, maxQueueSize: 4000000000";
+    let cases = [
+        "",
+        "<mqtt><packets/></mqtt>",
+        "<mqtt><message-expiry><max-interval>9</max-interval></message-expiry><queued-messages><strategy>reject</strategy></queued-messages></mqtt>",
+    ]
+    .map(|extra| format!("{{{limits}, extraConfig: '{extra}'}}"));
+    let texts = cases
+        .each_ref()
+        .map(|values| succeeded(values, tools.template(values, &[])));
+    for (values, manifest) in cases.iter().zip(tools.objects(&texts)) {
+        let config = manifest.config();
+        for (path, expected) in [
+            ("session-expiry/max-interval", "0"),
+            ("packets/max-packet-size", "4194304"),
+            ("queued-messages/max-queue-size", "4000000000"),
+        ] {
+            assert_eq!(
+                element(config, &format!("mqtt/{path}")),
+                expected,
+                "{values}"
+            );
+            let (section, _) = path.split_once('/').unwrap();
+            assert_eq!(
+                config.matches(&format!("<{section}")).count(),
+                1,
+                "{values}"
+            );
+        }
+    }
 }
 
 #[test]

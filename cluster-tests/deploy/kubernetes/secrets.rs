@@ -72,7 +72,9 @@ fn two_renderings_are_equal_once_the_named_secrets_are_supplied() {
         let supplied = named.fold(required.to_owned(), |all, value| {
             format!("{all},{value}=ours")
         });
-        let render = || succeeded(set.name, tools.template(set.values, &[&supplied]));
+        // Argo CD does not compare hooks.
+        let arguments = [supplied.as_str(), "--no-hooks"];
+        let render = || succeeded(set.name, tools.template(set.values, &arguments));
         assert_eq!(render(), render(), "{}", set.name);
     }
 }
@@ -83,7 +85,7 @@ fn the_example_for_argo_cd_renders_no_secret_and_the_same_objects_each_time() {
         return;
     };
     let _permit = acquire(Weight::Node);
-    let blocks = blocks_of("docs/kubernetes-secrets.md");
+    let blocks = blocks_of("docs/kubernetes-values.md");
     let application = blocks.iter().find(|block| block.info == "yaml").unwrap();
     let (_, values) = application.text.split_once("valuesObject:\n").unwrap();
     let render = |values: &str| succeeded("sync", tools.template(values, &[]));

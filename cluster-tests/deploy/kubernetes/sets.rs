@@ -32,6 +32,8 @@ const fn set(name: &'static str, values: &'static str) -> Set {
 pub(crate) const DEFAULTS: &str = "";
 pub(crate) const ONE_NODE: &str = "replicas: 1";
 pub(crate) const SMALL: &str = include_str!("../../../k8s/helm/troupemq/values-small.yaml");
+pub(crate) const PRODUCTION: &str =
+    include_str!("../../../k8s/helm/troupemq/values-production.yaml");
 pub(crate) const CERT_MANAGER: &str =
     "tls: {enabled: true, certManager: {enabled: true, issuerRef: {name: troupemq-ca}}}";
 pub(crate) const CLUSTER_TLS: &str = "cluster: {tls: {enabled: true, certManager: {enabled: true, issuerRef: {name: troupemq-peers-ca}}}}";
@@ -136,6 +138,7 @@ pub(crate) const SETS: &[Set] = &[
     set("defaults", DEFAULTS),
     set("one node", ONE_NODE),
     set("five nodes", "replicas: 5"),
+    set("production", PRODUCTION),
     set(
         "TLS by a Secret",
         "tls: {enabled: true, secretName: broker-tls}",
@@ -289,6 +292,8 @@ persistence: {size: 100Gi, storageClassName: fast, accessModes: [ReadWriteOncePo
 resources: {requests: {cpu: 2}, limits: {memory: 4Gi, cpu: '4'}}
 podDisruptionBudget: {maxUnavailable: 2}
 topologySpread: {host: ScheduleAnyway, zone: DoNotSchedule}
+maxSessionExpirySeconds: 4294967295
+maxPacketSizeBytes: 1048576
 service: {type: NodePort, annotations: {a: b}}
 networkPolicy: {clientsFrom: [{ipBlock: {cidr: 192.0.2.0/24}}], restrictEgress: false}
 serviceAccount: {annotations: {a: b}}

@@ -1,4 +1,4 @@
-"""Runs the shell blocks of the manual's Kubernetes pages and of the tutorial."""
+"""Runs the shell blocks of the manual's Kubernetes pages."""
 
 import contextlib
 import os
@@ -15,7 +15,6 @@ from release import Release
 PAGES = (
     "docs/kubernetes.md",
     "docs/kubernetes-operations.md",
-    "docs/kubernetes-secrets.md",
     "docs/kubernetes-values.md",
     "docs/internals/kubernetes.md",
 )

@@ -88,7 +88,7 @@ class Secrets(ReleaseTest):
         self.release.wait_rollout()
 
     def test_the_values_for_argo_cd_survive_further_syncs(self) -> None:
-        application = blocks("Argo CD", "docs/kubernetes-secrets.md", "yaml")[0]
+        application = blocks("Argo CD", "docs/kubernetes-values.md", "yaml")[0]
         values = textwrap.dedent(application.partition("valuesObject:\n")[2])
         values = values.replace("registry.example/troupemq", IMAGE.rsplit(":", 1)[0])
         follow(self.release, "Install with kustomize", 0)

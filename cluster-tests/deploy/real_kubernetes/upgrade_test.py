@@ -51,6 +51,7 @@ class Upgrade(ReleaseTest):
             self.assertNotEqual(self.release.try_upgrade(INVALID).returncode, 0)
             self.assertIn("max-queue-size", follow(self.release, "Invalid values", 0))
             self.assertEqual(self.release.uids(), before)
+            follow(self.release, "Invalid values", 1)
             self.release.delete_pods(1)
             self.release.wait_ready()
 
@@ -60,9 +61,10 @@ class Upgrade(ReleaseTest):
             # Anonymous access also stops using the Secret that the old pods mount.
             self.release.upgrade(INVALID | {"authentication": {"anonymous": True}})
             self.wait_crashed("troupemq-2")
-            self.release.delete_pods(0)
-            until("the old revision serves again", lambda: self.release.ready_pods() == {"troupemq-0", "troupemq-1"})
-            follow(self.release, "Invalid values", 1)
+            self.assertEqual(self.release.ready_pods(), {"troupemq-0", "troupemq-1"})
+            # The mounted files of an old pod are still valid, so its container could restart.
+            output_of(self.release.troupemq(0, "config", "check", "/etc/troupemq/conf/config.xml"))
+            follow(self.release, "Invalid values", 2)
             self.release.wait_ready()
 
     def test_a_release_of_the_first_chart_upgrades_with_its_values_and_data(self) -> None:
@@ -76,6 +78,7 @@ class Upgrade(ReleaseTest):
             self.release.upgrade(INVALID | {"logLevel": "debug"}, "--no-hooks")
             self.assertIn("4321", self.release.get("configmap", "troupemq-config")["data"]["config.xml"])
             self.release.helm("rollback", "troupemq", "1")
+            self.release.kubectl("delete", "pod", "troupemq-2", "--ignore-not-found")
             self.release.wait_ready()
             self.release.upgrade({"image": image_values(IMAGE)})
             self.release.wait_rollout()
