@@ -24,7 +24,7 @@ expect Cargo.toml "version = \"$version\"" -x
 expect Dockerfile "org.opencontainers.image.version=\"$version\""
 expect k8s/helm/troupemq/Chart.yaml "appVersion: \"$version\""
 expect k8s/base/statefulset.yaml "\"troupemq:$version\""
-expect docs/tutorial.md "troupemq:$version"
+expect docs/kubernetes.md "troupemq:$version"
 notes=$(awk -v version="$version" '/^## / { inside = $2 == version; next } inside' "$root/CHANGELOG.md")
 if [ -z "$notes" ]; then
   echo "release.sh: CHANGELOG.md has no section: ## $version" >&2

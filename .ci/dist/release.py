@@ -28,7 +28,6 @@ LOCATIONS = [
     ("k8s/base/statefulset.yaml", IMAGE),
     ("cluster-tests/deploy/real_kubernetes/release.py", IMAGE),
     ("docs/kubernetes.md", IMAGE),
-    ("docs/tutorial.md", IMAGE),
     ("docs/install.md", r"`TroupeMQ "),
     ("docs/upgrading.md", r"\bimage\.tag="),
     ("docs/sys-topics.md", r"troupemq version "),
