@@ -42,7 +42,10 @@ before each sync. It gets stand-ins for the objects that the chart has yet to cr
 {{- $standIn = include "troupemq.configFiles" $ | fromYaml }}
 {{- else if not (has (dig "secret" "secretName" "" .) $missing) }}
 {{- else if eq .name "users" }}
-{{- $standIn = dict "credentials.xml" "<file-rbac><users/><roles/></file-rbac>" }}
+{{- $user := "<user><name>check</name><password>stand-in-for-the-check</password><roles><id>check</id></roles></user>" }}
+{{- $role := "<role><id>check</id><permissions><permission><topic>check</topic></permission></permissions></role>" }}
+{{- $_ := set $standIn "credentials.xml" (printf "<file-rbac><users>%s</users><roles>%s</roles></file-rbac>" $user $role) }}
+{{- $_ := set $standIn "config.xml" "<extension-configuration><password-type>PLAIN</password-type></extension-configuration>" }}
 {{- else }}
 {{- $ca := genCAWithKey "check" 3650 (genPrivateKey "ecdsa") }}
 {{- $leaf := genSignedCertWithKey $name nil (list (printf "*.%s-peers" $name)) 3650 $ca (genPrivateKey "ecdsa") }}
