@@ -4,6 +4,7 @@
 mod faults;
 mod fleet;
 pub(crate) mod fleet_failover;
+mod outage;
 mod storms;
 mod transports;
 

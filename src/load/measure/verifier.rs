@@ -73,6 +73,12 @@ impl OrderedVerifier {
             missing.map(|(from, to)| (to - from) - uncertain.range(from..to).count() as u64);
         counted.sum::<u64>() + self.given_up
     }
+
+    /// Counts those of [`Self::lost`] after which no later message has arrived.
+    pub(crate) fn behind(&self, sent: u64, uncertain: &BTreeSet<u64>) -> u64 {
+        let from = self.next.min(sent);
+        (sent - from) - uncertain.range(from..sent).count() as u64
+    }
 }
 
 /// Verifies one stream regardless of order or receiver, with one bit per message.

@@ -199,12 +199,17 @@ impl Client {
         loop {
             if let Packet::Publish(publish) = self.next_packet().await? {
                 if let Some(id) = publish.packet_id {
-                    let [high, low] = id.get().to_be_bytes();
-                    self.stream.write_all(&[0x40, 2, high, low]).await?;
+                    self.acknowledge(id).await?;
                 }
                 return Ok(publish.payload);
             }
         }
+    }
+
+    /// Sends a PUBACK.
+    pub async fn acknowledge(&mut self, packet_id: NonZeroU16) -> Result<(), Failure> {
+        let [high, low] = packet_id.get().to_be_bytes();
+        Ok(self.stream.write_all(&[0x40, 2, high, low]).await?)
     }
 
     /// Sends DISCONNECT and waits for the server to close, which shows that it has read everything.

@@ -32,6 +32,8 @@ keys! {
     ReadingsMissing => "readings_missing", "readings missing", "";
     CommandsMissing => "commands_missing", "commands missing", "";
     EventsMissing => "events_missing", "lifecycle events missing", "";
+    Unchecked => "unchecked", "messages not checked", "";
+    SessionsLost => "sessions_lost", "persistent sessions lost", "";
     StatesWrong => "states_wrong", "wrong states", "";
     NotBack => "not_back", "clients not back", "";
     AllBackS => "all_back_s", "time until all were back", "s";

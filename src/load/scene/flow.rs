@@ -17,7 +17,7 @@ use super::{
 use crate::measure::latency::Latency;
 use crate::measure::service_gap::ServiceGap;
 use crate::measure::stamp::{Template, topic};
-use crate::measure::units::seconds;
+use crate::measure::units::{nanos, seconds};
 use crate::measure::verifier::{OrderedVerifier, UnorderedVerifier};
 use crate::mqtt::QoS;
 use crate::mqtt::packet::PublishProperties;
@@ -80,20 +80,23 @@ pub(super) async fn run(
     let result = measure(plan, &mut pool, observer).await;
     pool.end();
     pool.order(STOP);
+    let mut drain_began_ns = None;
     if pool.begin.is_some() && pool.failures.is_empty() {
         pool.show_phase("draining");
         // A worker may send messages until it reports this step.
         _ = pool.all_done(STOP, DISCONNECT_WITHIN).await;
         let copies = plan.shape.copies() as u64;
         // A timeout is not an error here: the verdict counts missing messages.
-        _ = pool
+        let drained = pool
             .until(plan.drain, |totals| {
                 totals.outstanding() == 0 && totals.received >= totals.acked * copies
             })
             .await;
+        drain_began_ns = (drained != Err(Halt::Interrupted))
+            .then(|| pool.clock.now_ns().saturating_sub(nanos(plan.drain)));
     }
     let parts: Vec<WorkerResult> = pool.finish(DISCONNECT_WITHIN).await;
-    report(plan, rules, &pool, parts, outcome);
+    report(plan, rules, &pool, parts, drain_began_ns, outcome);
     conclude(&mut pool, threads, plan.rate.is_some(), outcome);
     match result {
         Ok(Err(failure)) => return Err(failure),
@@ -145,6 +148,7 @@ fn report(
     rules: Rules,
     pool: &WorkerPool<WorkerResult>,
     parts: Vec<WorkerResult>,
+    drain_began_ns: Option<u64>,
     outcome: &mut Outcome,
 ) {
     let totals = pool.totals();
@@ -191,7 +195,7 @@ fn report(
         }
         reconnect_times.add(part.reconnect_times);
     }
-    let verdict = Records::verify(records);
+    let verdict = Records::verify_drained(records, drain_began_ns);
     verdict.report(outcome);
     if pool.failures.is_empty() {
         verdict.add_faults(rules, outcome);

@@ -398,9 +398,12 @@ async fn serve<M: Machine>(
     let mut client = opened.client;
     state.identity.server = opened.server;
     loop {
-        let counted = thread
-            .counters
-            .count_open(state.identity.server % names.target.servers.len());
+        let server = state.identity.server % names.target.servers.len();
+        let counted = thread.counters.count_open(server);
+        state
+            .machine
+            .borrow_mut()
+            .connection_opened(server, thread.clock.now_ns());
         let ended = drive(
             Connection::from(client),
             &state.machine,

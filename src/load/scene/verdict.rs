@@ -13,14 +13,21 @@ use crate::traffic::subscriber::{Subscriber, Verifier};
 #[derive(Default)]
 pub(super) struct Records {
     pub(super) sent: HashMap<u32, Sent>,
-    /// Per subscriber: its first stream number and the verifier of each stream.
-    ordered: Vec<(u32, Vec<OrderedVerifier>)>,
+    ordered: Vec<Received<OrderedVerifier>>,
     /// The combined state of the members of a shared subscription.
-    together: Option<(u32, Vec<UnorderedVerifier>)>,
+    together: Option<Received<UnorderedVerifier>>,
     /// The state of each subscriber that must receive all messages, in any order.
-    apart: Vec<(u32, Vec<UnorderedVerifier>)>,
+    apart: Vec<Received<UnorderedVerifier>>,
     foreign: u64,
     sessions_lost: u64,
+}
+
+/// The streams of a subscriber, which are numbered from `first`.
+struct Received<V> {
+    first: u32,
+    streams: Vec<V>,
+    /// When it last came back. `u64::MAX` while it is away.
+    back_ns: u64,
 }
 
 /// The delivery guarantees to check.
@@ -48,10 +55,16 @@ const FULL_QUEUES: &str = "servers drop messages when a subscriber's queue is fu
 pub(super) const RETAINED_LIMITS: &str = "some servers queue all retained messages for a new subscription at once and drop those above a \
     limit (max_queued_messages in Mosquitto); raise it, or allow the subscribers more time with --drain";
 
+/// Follows the number and the kind of the messages that are unchecked.
+pub(super) const UNCHECKED: &str =
+    "not checked, because the run ended before their subscriber was back and had read its queue";
+
 /// The totals of a run.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Verdict {
     pub(super) lost: u64,
+    /// Messages that have not arrived, but may still be queued.
+    pub(super) unchecked: u64,
     pub(super) duplicates: u64,
     pub(super) out_of_order: u64,
     pub(super) foreign: u64,
@@ -68,16 +81,27 @@ impl Records {
     pub(super) fn add_subscriber(&mut self, subscriber: &mut Subscriber, shares: bool) {
         self.foreign += subscriber.foreign;
         self.sessions_lost += subscriber.sessions_lost;
+        let back_ns = subscriber.back_ns.unwrap_or(u64::MAX);
         match &mut subscriber.verification {
-            Verifier::Ordered { first, verifiers } => {
-                self.ordered.push((*first, std::mem::take(verifiers)))
-            }
+            Verifier::Ordered { first, verifiers } => self.ordered.push(Received {
+                first: *first,
+                streams: std::mem::take(verifiers),
+                back_ns,
+            }),
             Verifier::Any { first, arrivals } if shares => {
                 // The members on one thread share their state, so add it only once.
-                self.together
-                    .get_or_insert_with(|| (*first, arrivals.borrow().clone()));
+                let group = self.together.get_or_insert_with(|| Received {
+                    first: *first,
+                    streams: arrivals.borrow().clone(),
+                    back_ns,
+                });
+                group.back_ns = group.back_ns.max(back_ns);
             }
-            Verifier::Any { first, arrivals } => self.apart.push((*first, arrivals.take())),
+            Verifier::Any { first, arrivals } => self.apart.push(Received {
+                first: *first,
+                streams: arrivals.take(),
+                back_ns,
+            }),
         }
     }
 
@@ -92,17 +116,29 @@ impl Records {
         self.foreign += other.foreign;
         self.sessions_lost += other.sessions_lost;
         match (&mut self.together, other.together) {
-            (Some((_, ours)), Some((_, theirs))) => ours
-                .iter_mut()
-                .zip(&theirs)
-                .for_each(|(ours, theirs)| ours.merge(theirs)),
+            (Some(ours), Some(theirs)) => {
+                ours.back_ns = ours.back_ns.max(theirs.back_ns);
+                let streams = ours.streams.iter_mut().zip(&theirs.streams);
+                streams.for_each(|(ours, theirs)| ours.merge(theirs));
+            }
             (None, theirs) => self.together = theirs,
             (Some(_), None) => {}
         }
     }
 
-    /// Merges the records of all workers and counts the violations.
+    /// Like [`Self::verify_drained`], for subscribers that do not reconnect.
     pub(super) fn verify(parts: impl IntoIterator<Item = Self>) -> Verdict {
+        Self::verify_drained(parts, Some(0))
+    }
+
+    /// Merges the records of all workers and counts the violations. A subscriber that has been
+    /// connected since `drain_began_ns` has had the time to read its queue. For any other, a message
+    /// is lost only if a later one has overtaken it. `None` says that the drain was interrupted.
+    pub(super) fn verify_drained(
+        parts: impl IntoIterator<Item = Self>,
+        drain_began_ns: Option<u64>,
+    ) -> Verdict {
+        let has_drained = |back_ns| Some(back_ns) <= drain_began_ns;
         let mut all = Self::default();
         parts.into_iter().for_each(|part| all.merge(part));
         let mut verdict = Verdict {
@@ -117,18 +153,29 @@ impl Records {
                 .and_then(|stream| all.sent.get(&stream))
                 .unwrap_or(&nothing)
         };
-        for (first, verifiers) in &all.ordered {
-            for (at, verifier) in verifiers.iter().enumerate() {
-                let Sent { count, uncertain } = sent(*first, at);
-                verdict.lost += verifier.lost(*count, uncertain);
+        for received in &all.ordered {
+            for (at, verifier) in received.streams.iter().enumerate() {
+                let Sent { count, uncertain } = sent(received.first, at);
+                let unchecked = if has_drained(received.back_ns) {
+                    0
+                } else {
+                    verifier.behind(*count, uncertain)
+                };
+                verdict.lost += verifier.lost(*count, uncertain) - unchecked;
+                verdict.unchecked += unchecked;
                 verdict.duplicates += verifier.duplicates;
                 verdict.out_of_order += verifier.out_of_order;
             }
         }
-        for (first, arrivals) in all.together.iter().chain(&all.apart) {
-            for (at, came) in arrivals.iter().enumerate() {
-                let Sent { count, uncertain } = sent(*first, at);
-                verdict.lost += came.lost(*count, uncertain);
+        for received in all.together.iter().chain(&all.apart) {
+            for (at, came) in received.streams.iter().enumerate() {
+                let Sent { count, uncertain } = sent(received.first, at);
+                let missing = came.lost(*count, uncertain);
+                if has_drained(received.back_ns) {
+                    verdict.lost += missing;
+                } else {
+                    verdict.unchecked += missing;
+                }
                 verdict.duplicates += came.duplicates;
             }
         }
@@ -139,6 +186,9 @@ impl Records {
 impl Verdict {
     pub(super) fn report(&self, outcome: &mut Outcome) {
         outcome.add(FigureKey::Lost, self.lost as f64);
+        if self.unchecked > 0 {
+            outcome.add(FigureKey::Unchecked, self.unchecked as f64);
+        }
         outcome.add(FigureKey::Doubled, self.duplicates as f64);
         outcome.add(FigureKey::OutOfOrder, self.out_of_order as f64);
         if self.foreign > 0 {
@@ -162,6 +212,7 @@ impl Verdict {
 
     fn add_faults_with(&self, rules: Rules, advice_on_loss: &str, outcome: &mut Outcome) {
         outcome.fault_if(self.lost, rules.lost());
+        outcome.fault_if(self.unchecked, &format!("messages {UNCHECKED}"));
         if self.lost > 0 {
             outcome.notes.push(advice_on_loss.to_owned());
         }
@@ -194,6 +245,54 @@ mod tests {
         }
     }
 
+    fn connected<V>(first: u32, streams: Vec<V>) -> Received<V> {
+        Received {
+            first,
+            streams,
+            back_ns: 0,
+        }
+    }
+
+    #[test]
+    fn the_last_messages_of_a_subscriber_that_is_not_back_are_unchecked_and_a_gap_is_lost() {
+        // Of six messages, the second was overtaken, and the last three have not arrived.
+        for (back_ns, drain_began_ns, has_drained) in [
+            (0, Some(9), true),
+            (9, Some(9), true),
+            (10, Some(9), false),
+            (u64::MAX, Some(9), false),
+            (0, None, false),
+        ] {
+            let sent = || HashMap::from([(0, all_sent(6))]);
+            let alone = Records {
+                sent: sent(),
+                ordered: vec![Received {
+                    back_ns,
+                    ..connected(0, verifiers(&[0, 2]))
+                }],
+                ..Records::default()
+            };
+            let group = [(0, 0), (back_ns, 2)].map(|(back_ns, came)| Records {
+                sent: sent(),
+                together: Some(Received {
+                    back_ns,
+                    ..connected(0, arrivals(&[came]))
+                }),
+                ..Records::default()
+            });
+            let verdicts = [
+                Records::verify_drained([alone], drain_began_ns),
+                Records::verify_drained(group, drain_began_ns),
+            ];
+            let expected = if has_drained {
+                [(4, 0), (4, 0)]
+            } else {
+                [(1, 3), (0, 4)]
+            };
+            assert_eq!(verdicts.map(|it| (it.lost, it.unchecked)), expected);
+        }
+    }
+
     fn verifiers(came: &[u64]) -> Vec<OrderedVerifier> {
         let mut verifier = OrderedVerifier::default();
         came.iter().for_each(|n| _ = verifier.take(*n));
@@ -213,7 +312,10 @@ mod tests {
             ..Records::default()
         };
         let subscriber = Records {
-            ordered: vec![(7, verifiers(&[0, 2])), (7, verifiers(&[0, 1, 2, 2]))],
+            ordered: vec![
+                connected(7, verifiers(&[0, 2])),
+                connected(7, verifiers(&[0, 1, 2, 2])),
+            ],
             ..Records::default()
         };
         let verdict = Records::verify([subscriber, publisher]);
@@ -232,7 +334,7 @@ mod tests {
         let sent = || HashMap::from([(0, all_sent(4))]);
         let members = [&[0, 2][..], &[1, 3, 3]].map(|came| Records {
             sent: sent(),
-            together: Some((0, arrivals(came))),
+            together: Some(connected(0, arrivals(came))),
             ..Records::default()
         });
         assert_eq!(
@@ -244,7 +346,7 @@ mod tests {
         );
         let readers = [&[3, 0, 2, 1][..], &[1, 3]].map(|came| Records {
             sent: sent(),
-            apart: vec![(0, arrivals(came))],
+            apart: vec![connected(0, arrivals(came))],
             ..Records::default()
         });
         assert_eq!(

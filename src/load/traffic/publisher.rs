@@ -108,6 +108,19 @@ impl Publisher {
         self.limit
     }
 
+    /// When the oldest message without an acknowledgement was due, or when the next one is.
+    pub(crate) fn oldest_due_ns(&self) -> Option<u64> {
+        let oldest = self
+            .window
+            .outstanding()
+            .first()
+            .and_then(|id| self.window.slot(*id));
+        let next = self.schedule.filter(|_| self.next < self.limit);
+        oldest
+            .map(|slot| slot.at_ns)
+            .or_else(|| Some(next?.due_ns(self.next)))
+    }
+
     /// Adds this publisher's sent and unacknowledged messages to `streams`.
     pub(crate) fn report(&self, streams: &mut HashMap<u32, Sent>) {
         match self.numbering {

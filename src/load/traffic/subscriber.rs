@@ -46,6 +46,8 @@ pub(crate) struct Subscriber {
     /// Messages that do not belong to this run.
     pub(crate) foreign: u64,
     pub(crate) sessions_lost: u64,
+    /// When it last came back, or 0 if it has kept its first connection. `None` while it is away.
+    pub(crate) back_ns: Option<u64>,
     /// The first stream number, and the controls of the publishers that wait for receipts.
     pub(crate) waiting: Option<(u32, Arc<[Arc<Control>]>)>,
     payload_bytes: usize,
@@ -67,6 +69,7 @@ impl Subscriber {
             service_gap: ServiceGap::default(),
             foreign: 0,
             sessions_lost: 0,
+            back_ns: Some(0),
             waiting: None,
             payload_bytes,
             version,
@@ -233,6 +236,14 @@ impl Machine for Subscriber {
                 .filter_map(|stream| controls.get(stream.checked_sub(*first)? as usize));
             controls.for_each(|control| control.wake());
         }
+    }
+
+    fn connection_opened(&mut self, _: usize, now_ns: u64) {
+        self.back_ns.get_or_insert(now_ns);
+    }
+
+    fn connection_lost(&mut self, _: &Failure, _: u64) {
+        self.back_ns = None;
     }
 
     fn resume(&mut self, session_present: bool, _: u16) {

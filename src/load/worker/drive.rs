@@ -44,6 +44,9 @@ pub(crate) trait Machine {
     /// Adds the client's own settings to the CONNECT of each attempt.
     fn prepare_connect(&mut self, _connect: &mut Connect) {}
 
+    /// Called before each connection runs, with the index of its server.
+    fn connection_opened(&mut self, _server: usize, _now_ns: u64) {}
+
     /// Called when the connection has ended unexpectedly.
     fn connection_lost(&mut self, _failure: &Failure, _now_ns: u64) {}
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Fleet;
+use super::roles::Duplex;
 use crate::Failure;
 use crate::mqtt::codec::Frame;
 use crate::mqtt::packet::Connect;
@@ -12,6 +13,11 @@ use crate::worker::thread::Thread;
 
 /// The part of a client that differs between devices, backends, dashboards and the watcher.
 pub(super) trait Role {
+    /// Only devices and backends have one.
+    fn duplex(&self) -> Option<&Duplex> {
+        None
+    }
+
     fn prepare_connect(&mut self, _fleet: &Fleet, _connect: &mut Connect) {}
 
     /// Called after each CONNACK, also the first.
@@ -109,15 +115,39 @@ impl<R: Role> Machine for FleetClient<R> {
         self.role.prepare_connect(&self.fleet, connect);
     }
 
-    fn connection_lost(&mut self, failure: &Failure, now_ns: u64) {
-        let was_silent = matches!(failure, Failure::Timeout { .. });
-        let alive_ns = self.read_ns.take().filter(|_| was_silent).unwrap_or(now_ns);
-        self.is_away = true;
+    fn connection_opened(&mut self, server: usize, now_ns: u64) {
         self.fleet
             .ledger
             .lock()
             .outages
-            .lost(self.index, alive_ns, now_ns);
+            .connected(self.index, server, now_ns);
+        if let Some(duplex) = self.role.duplex() {
+            duplex
+                .subscriber
+                .borrow_mut()
+                .connection_opened(server, now_ns);
+        }
+    }
+
+    fn connection_lost(&mut self, failure: &Failure, now_ns: u64) {
+        let was_silent = matches!(failure, Failure::Timeout { .. });
+        let alive_ns = self.read_ns.take().filter(|_| was_silent).unwrap_or(now_ns);
+        self.is_away = true;
+        let mut ledger = self.fleet.ledger.lock();
+        ledger.outages.lost(self.index, alive_ns, now_ns);
+        if let Some(duplex) = self.role.duplex() {
+            duplex
+                .subscriber
+                .borrow_mut()
+                .connection_lost(failure, now_ns);
+            if self.index < self.fleet.plan.devices {
+                let due_ns = duplex.publisher.borrow().oldest_due_ns();
+                ledger
+                    .outages
+                    .interrupted(self.index, due_ns, alive_ns, now_ns);
+            }
+        }
+        drop(ledger);
         self.role.disconnected(&self.fleet);
     }
 

@@ -19,9 +19,11 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 
 use self::ledger::{Audit, Ledger};
+use self::result::End;
 use self::worker::WorkerResult;
 use super::{Names, SETUP_WITHIN, conclude, pool_settings, settings};
 use crate::measure::counters::Totals;
+use crate::measure::outages::Outages;
 use crate::report::file::Details;
 use crate::report::{Outcome, TimesKey};
 use crate::worker::worker_pool::{self, Halt, Step, WorkerPool, messages_moved};
@@ -74,9 +76,15 @@ pub(crate) async fn run(
             observed.is_ok()
         })
         .await;
-    // The cleanup changes both of these.
-    let totals = pool.totals();
-    let outages = fleet.ledger.lock().outages.summary();
+    // The cleanup changes all of these.
+    let end = End {
+        at_ns: pool.clock.now_ns(),
+        totals: pool.totals(),
+        outages: std::mem::replace(
+            &mut fleet.ledger.lock().outages,
+            Outages::new(plan.clients()),
+        ),
+    };
     pool.show_phase("cleaning up");
     let parts = pool.finish(DISCONNECT_WITHIN).await;
     observed?;
@@ -89,7 +97,7 @@ pub(crate) async fn run(
         Ok(audit) if pool.failures.is_empty() => {
             outcome.add_times(TimesKey::Latency, pool.times.latency.times());
             outcome.add_times(TimesKey::Acknowledged, pool.times.acknowledged.times());
-            result::report(&fleet, &audit, &totals, &outages, parts, &mut outcome);
+            result::report(&fleet, &audit, end, parts, &mut outcome);
         }
         Err(Halt::TooLong) => outcome
             .faults
@@ -125,12 +133,17 @@ impl Fleet {
         }
         pool.show_phase("measuring");
         pool.begin();
+        self.ledger
+            .lock()
+            .outages
+            .begin_publishing(pool.clock.begin_ns());
         pool.order(GO);
         // Ctrl-C only ends the publishing.
         if observe(Mark::Begin) && pool.run_for(self.plan.duration).await == Err(Halt::Failed) {
             return Err(Halt::Failed);
         }
         pool.end();
+        self.ledger.lock().outages.end_publishing(pool.clock.end());
         pool.order(STOP);
         observe(Mark::End);
         pool.show_phase("draining");

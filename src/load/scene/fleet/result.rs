@@ -5,20 +5,30 @@ use super::ledger::{Audit, State};
 use super::worker::WorkerResult;
 use crate::measure::counters::Totals;
 use crate::measure::latency::Latency;
-use crate::measure::outages::Summary;
-use crate::measure::units::seconds;
+use crate::measure::outages::Outages;
+use crate::measure::units::{nanos, seconds};
 use crate::report::{FigureKey, Outcome, TimesKey};
 use crate::scene::report_lost_connections;
-use crate::scene::verdict::{RETAINED_LIMITS, Records, Rules, Verdict};
+use crate::scene::verdict::{RETAINED_LIMITS, Records, Rules, UNCHECKED, Verdict};
 
 const FULL_QUEUES: &str = "the usual cause of missing messages is a subscriber's queue that filled up; check the server's limits \
     (grace-period and max-queue-size in TroupeMQ, max_queued_messages in Mosquitto)";
 
+/// The records at the end of the run, before the cleanup.
+pub(super) struct End {
+    pub(super) at_ns: u64,
+    pub(super) totals: Totals,
+    pub(super) outages: Outages,
+}
+
 pub(super) fn report(
     fleet: &Fleet,
     audit: &Audit,
-    totals: &Totals,
-    outages: &Summary,
+    End {
+        at_ns,
+        totals,
+        mut outages,
+    }: End,
     parts: Vec<WorkerResult>,
     outcome: &mut Outcome,
 ) {
@@ -29,9 +39,22 @@ pub(super) fn report(
         readings.push(part.readings);
         commands.push(part.commands);
         reconnect_times.add(part.reconnect_times);
+        for (device, due_ns) in part.unanswered {
+            outages.unanswered(device, due_ns, at_ns);
+        }
     }
-    let (readings_acknowledged, readings) = (acknowledged(&readings), Records::verify(readings));
-    let (commands_acknowledged, commands) = (acknowledged(&commands), Records::verify(commands));
+    let drain_began_ns = at_ns.saturating_sub(nanos(fleet.plan.drain));
+    let watcher = fleet.plan.clients() - 1;
+    let (events_missing, events_unchecked) = if outages.is_connected_since(watcher, drain_began_ns)
+    {
+        (audit.events_missing, 0)
+    } else {
+        (0, audit.events_missing)
+    };
+    let outages = outages.summary();
+    let verify = |records| Records::verify_drained(records, Some(drain_began_ns));
+    let (readings_acknowledged, readings) = (acknowledged(&readings), verify(readings));
+    let (commands_acknowledged, commands) = (acknowledged(&commands), verify(commands));
     // Lost messages are reported by kind.
     let both = Verdict {
         duplicates: readings.duplicates + commands.duplicates,
@@ -46,8 +69,13 @@ pub(super) fn report(
         (FigureKey::CommandsMissing, count(commands.lost)),
         (
             FigureKey::EventsMissing,
-            count(audit.events_missing).filter(|_| has_events),
+            count(events_missing).filter(|_| has_events),
         ),
+        (
+            FigureKey::Unchecked,
+            count(readings.unchecked + commands.unchecked + events_unchecked),
+        ),
+        (FigureKey::SessionsLost, count(both.sessions_lost)),
         (FigureKey::StatesWrong, count(audit.states_wrong)),
         (FigureKey::NotBack, count(audit.not_back)),
         (FigureKey::AllBackS, outages.longest_ns.map(seconds)),
@@ -76,7 +104,10 @@ pub(super) fn report(
 
     outcome.fault_if(readings.lost, "acknowledged readings missing");
     outcome.fault_if(commands.lost, "acknowledged commands missing");
-    outcome.fault_if(audit.events_missing, "lifecycle events missing");
+    outcome.fault_if(events_missing, "lifecycle events missing");
+    outcome.fault_if(readings.unchecked, &format!("readings {UNCHECKED}"));
+    outcome.fault_if(commands.unchecked, &format!("commands {UNCHECKED}"));
+    outcome.fault_if(events_unchecked, &format!("lifecycle events {UNCHECKED}"));
     report_wrong_states(audit, outcome);
     outcome.fault_if(audit.not_back, "clients not back");
     if audit.not_back == 0 {
@@ -92,7 +123,7 @@ pub(super) fn report(
         outcome,
     );
 
-    if readings.lost + commands.lost + audit.events_missing > 0
+    if readings.lost + commands.lost + events_missing > 0
         && audit.not_back + both.sessions_lost == 0
     {
         outcome.notes.push(FULL_QUEUES.into());

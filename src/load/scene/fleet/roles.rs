@@ -13,7 +13,6 @@ use super::client::{Context, Role};
 use super::events::Event;
 use super::ledger::State;
 use crate::Failure;
-use crate::measure::outages::Sample;
 use crate::measure::stamp::{self, read_acknowledgement, topic};
 use crate::mqtt::codec::{self, Frame};
 use crate::mqtt::packet::{
@@ -21,7 +20,6 @@ use crate::mqtt::packet::{
 };
 use crate::mqtt::{Packet, QoS, ReasonCode};
 use crate::net::client::{encode, subscribe_packet};
-use crate::scene::stream_of;
 use crate::traffic::publisher::Publisher;
 use crate::traffic::subscriber::Subscriber;
 use crate::worker::drive::Machine;
@@ -129,6 +127,10 @@ impl Device {
 }
 
 impl Role for Device {
+    fn duplex(&self) -> Option<&Duplex> {
+        Some(&self.duplex)
+    }
+
     fn prepare_connect(&mut self, fleet: &Fleet, connect: &mut Connect) {
         self.attempt += 1;
         let tag = fleet.attempt_tag(self.attempt);
@@ -199,11 +201,8 @@ impl Role for Device {
             Some(Completed::Received(ns)) => ledger.lock().command_latency.record(ns),
             Some(Completed::Acknowledged(ns)) => {
                 context.thread.counters.times.lock().acknowledged.record(ns);
-                ledger.lock().outages.sample(Sample {
-                    device: stream_of(self.number),
-                    is_acknowledgement: true,
-                    period_ns: context.now_ns - ns..context.now_ns,
-                });
+                let period_ns = context.now_ns - ns..context.now_ns;
+                ledger.lock().outages.acknowledged(self.number, period_ns);
             }
             None => {}
         }
@@ -215,6 +214,10 @@ impl Role for Device {
 pub(super) struct Backend(pub(super) Duplex);
 
 impl Role for Backend {
+    fn duplex(&self) -> Option<&Duplex> {
+        Some(&self.0)
+    }
+
     fn connected(&mut self, _: &Fleet, session_present: bool, receive_maximum: u16) {
         self.0.resume(session_present, receive_maximum);
     }
@@ -233,11 +236,13 @@ impl Role for Backend {
             && let (_, Some(stamp)) = stamp::read(frame, packet, context.fleet.plan.payload_bytes)?
         {
             context.thread.counters.times.lock().latency.record(ns);
-            context.fleet.ledger.lock().outages.sample(Sample {
-                device: stamp.stream,
-                is_acknowledgement: false,
-                period_ns: context.now_ns - ns..context.now_ns,
-            });
+            let period_ns = context.now_ns - ns..context.now_ns;
+            context
+                .fleet
+                .ledger
+                .lock()
+                .outages
+                .received(stamp.stream, period_ns);
         }
         Ok(())
     }

@@ -46,13 +46,16 @@ pub(super) struct WorkerResult {
     pub(super) readings: Records,
     pub(super) commands: Records,
     pub(super) reconnect_times: Latency,
+    /// The devices that have an unacknowledged reading, and when the oldest was due.
+    pub(super) unanswered: Vec<(usize, u64)>,
 }
 
 struct Worker {
     fleet: Arc<Fleet>,
     thread: Rc<Thread>,
     link: WorkerLink,
-    devices: RefCell<Vec<Duplex>>,
+    /// With their numbers.
+    devices: RefCell<Vec<(usize, Duplex)>>,
     backends: RefCell<Vec<Duplex>>,
     tasks: RefCell<Vec<JoinHandle<()>>>,
     reconnect_times: Rc<RefCell<Latency>>,
@@ -113,14 +116,9 @@ impl Worker {
         if !link.wait(GO).await {
             return Ok(());
         }
-        let [readings, commands] = [&self.devices, &self.backends].map(|clients| {
-            Vec::from_iter(
-                clients
-                    .borrow()
-                    .iter()
-                    .map(|client| Rc::clone(&client.publisher)),
-            )
-        });
+        let publisher = |client: &Duplex| Rc::clone(&client.publisher);
+        let readings = Vec::from_iter(self.devices.borrow().iter().map(|(_, it)| publisher(it)));
+        let commands = Vec::from_iter(self.backends.borrow().iter().map(publisher));
         start_publishing(thread, &link, &readings);
         start_publishing(thread, &link, &commands);
         link.wait(STOP).await;
@@ -179,7 +177,7 @@ impl Worker {
                 verifiers,
             },
         );
-        self.devices.borrow_mut().push(duplex.clone());
+        self.devices.borrow_mut().push((number, duplex.clone()));
         let identity = Identity {
             server: number,
             id: names.client(DEVICE, number),
@@ -396,7 +394,11 @@ impl Worker {
             reconnect_times: self.reconnect_times.take(),
             ..WorkerResult::default()
         };
-        for device in self.devices.take() {
+        for (number, device) in self.devices.take() {
+            let due_ns = device.publisher.borrow().oldest_due_ns();
+            result
+                .unanswered
+                .extend(due_ns.map(|due_ns| (number, due_ns)));
             result.readings.add_publisher(&device.publisher.borrow());
             result
                 .commands

@@ -34,7 +34,8 @@ Examples:
   troupemq local drill --freeze --devices 1000
   troupemq local drill -- --backends 3 --shared --qos 2 --json drill.json
 
-Exit status: 0 nothing is missing, 1 something is missing or the drill failed, 2 usage error.";
+Exit status: 0 nothing is missing, 1 something is missing or unchecked, or the drill failed,
+2 usage error.";
 
 #[derive(Debug, Args)]
 pub(super) struct DrillArgs {
