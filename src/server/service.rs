@@ -44,6 +44,7 @@ struct Inner {
     runtime: OnceLock<Option<Runtime>>,
     tasks: TaskTracker,
     stopping: CancellationToken,
+    finishing: CancellationToken,
     reloads: watch::Sender<u64>,
     endpoints: Mutex<Vec<(&'static str, String)>>,
 }
@@ -72,6 +73,7 @@ impl ServiceContext {
             runtime: OnceLock::new(),
             tasks: TaskTracker::new(),
             stopping: CancellationToken::new(),
+            finishing: CancellationToken::new(),
             reloads: watch::Sender::new(0),
             endpoints: Mutex::default(),
         }))
@@ -139,6 +141,11 @@ impl ServiceContext {
         self.0.stopping.child_token()
     }
 
+    /// Cancelled after [`Self::stopping`], when the node has disconnected its clients.
+    pub fn finishing(&self) -> CancellationToken {
+        self.0.finishing.child_token()
+    }
+
     /// Changes at each SIGHUP.
     pub fn reloads(&self) -> watch::Receiver<u64> {
         self.0.reloads.subscribe()
@@ -165,8 +172,10 @@ impl ServiceContext {
         self.0.tasks.close();
     }
 
-    /// Waits for the tasks after [`Self::begin_stop`], for at most `allowed`.
+    /// Cancels [`Self::finishing`], and waits for the tasks for at most `allowed`. Call it after
+    /// [`Self::begin_stop`].
     pub async fn finish_stop(&self, allowed: Duration) {
+        self.0.finishing.cancel();
         let _ = tokio::time::timeout(allowed, self.0.tasks.wait()).await;
         self.node().release_services();
     }
