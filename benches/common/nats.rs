@@ -10,8 +10,20 @@ pub(crate) fn config(
     routes: &[SocketAddr],
     data: &Path,
 ) -> String {
-    let mut config =
-        format!("server_name: n{index}\nlisten: {client}\njetstream {{ store_dir: {data:?} }}\n");
+    config_with(index, client, routes, data, "")
+}
+
+/// Like [`config`]. `jetstream` has further settings of that section, each after a comma.
+pub(crate) fn config_with(
+    index: usize,
+    client: SocketAddr,
+    routes: &[SocketAddr],
+    data: &Path,
+    jetstream: &str,
+) -> String {
+    let mut config = format!(
+        "server_name: n{index}\nlisten: {client}\njetstream {{ store_dir: {data:?}{jetstream} }}\n"
+    );
     if routes.len() > 1 {
         let urls: Vec<String> = routes
             .iter()

@@ -428,7 +428,9 @@ impl Admin {
         }
         let view = inspection::connection(&self.node, connection.connection).await?;
         let transport = view.transport.unwrap_or_default();
+        let client = self.inspect(connection).await;
         let details = ConnectionDetails {
+            counters: client.as_ref().map(super::diagnosis::counters_of),
             keep_alive: Some(view.keep_alive_s),
             clean_start: Some(view.clean_start),
             connected_listener_id: view.listener.map(|listener| listener.name.to_string()),

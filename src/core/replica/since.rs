@@ -42,6 +42,8 @@ pub(crate) const ESCAPED_DROP_DETAILS: u16 = 11;
 
 /// `Command::SetUnlimited`: stored queues can be without limits of their own.
 pub const UNLIMITED_QUEUES: u16 = 12;
+/// A cut-off awaits no clean session whose client id the broker has assigned.
+pub(crate) const UNAWAITED_IDS: u16 = 12;
 /// `Command::ReviewBacklog`: a shared subscription that holds messages waits however its last
 /// member has left.
 pub(crate) const BACKLOG_WAITS: u16 = 12;

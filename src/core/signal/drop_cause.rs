@@ -17,15 +17,21 @@ pub enum DropCause {
     Shortage(Shortage),
     /// The receiver got the message and refused it.
     Refused(Box<DeliveryRefusal>),
+    /// The node of the receiver's connection had failed, or could not be reached. Only the
+    /// publisher's node reports this, so it is never stored.
+    NodeLost,
 }
 
 impl DropCause {
+    /// The reason of [`Self::NodeLost`] in reports and on `$dropped`. It must not change.
+    pub const NODE_LOST: &str = "Node Lost";
+
     /// The reason under which HiveMQ's metrics count a receiver's drop with this cause.
     pub fn reason(&self) -> DropReason {
         match self {
             Self::Withheld => DropReason::ExtensionPreventedOutbound,
             Self::Shortage(_) => DropReason::ClientMessageQueueFull,
-            Self::Refused(_) => DropReason::InternalError,
+            Self::Refused(_) | Self::NodeLost => DropReason::InternalError,
         }
     }
 }
@@ -65,9 +71,15 @@ impl Dropped {
         self.refusal().is_some()
     }
 
+    pub fn is_node_lost(&self) -> bool {
+        self.cause == Some(DropCause::NodeLost)
+    }
+
     /// The reason in reports and on `$dropped`.
     pub fn reason_text(&self) -> &'static str {
-        if self.is_withheld() {
+        if self.is_node_lost() {
+            DropCause::NODE_LOST
+        } else if self.is_withheld() {
             RemovalReason::PermissionWithdrawn.text()
         } else if self.is_refused() {
             refused_delivery::TEXT
@@ -83,12 +95,12 @@ impl Dropped {
             Some(DropCause::Withheld) => Some(WITHHELD_DETAIL),
             Some(DropCause::Shortage(shortage)) => Some(shortage.detail()),
             Some(DropCause::Refused(_)) => None,
-            None => {
+            Some(DropCause::NodeLost) | None => {
                 let (name, text) = self.message.user_properties.last()?;
                 let claims_cause = name == DROP_DETAIL
                     && (text == WITHHELD_DETAIL
                         || Shortage::ALL.iter().any(|it| text == it.detail()));
-                claims_cause.then(|| self.reason.text())
+                claims_cause.then(|| self.reason_text())
             }
         }
     }

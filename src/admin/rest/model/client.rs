@@ -5,7 +5,7 @@ use troupemq_mqtt::packet::{RetainHandling, SubscriptionOptions};
 use troupemq_mqtt::{QoS, SubscriptionFilter};
 use utoipa::ToSchema;
 
-use super::{FindingKind, Timestamp};
+use super::{ClientCounters, FindingKind, Timestamp};
 
 /// A client in a list. It has only `id`, unless the request has `details=true`.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
@@ -182,6 +182,8 @@ pub struct ConnectionDetails {
     pub proxy_information: Option<ProxyInformation>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tls_information: Option<TlsInformation>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub counters: Option<ClientCounters>,
 }
 
 /// The content of a PROXY protocol header.

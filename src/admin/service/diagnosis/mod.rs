@@ -64,6 +64,18 @@ impl LiveClient {
     }
 }
 
+pub(super) fn counters_of(ClientView { activity, .. }: &ClientView) -> ClientCounters {
+    let now = clock::now();
+    let idle_ms = now.mono_ms.saturating_sub(activity.last_packet_ms);
+    ClientCounters {
+        received: activity.received,
+        sent: activity.sent,
+        in_flight: activity.in_flight,
+        max_in_flight: activity.window,
+        last_packet_at: Some(Timestamp(now.wall_ms.saturating_sub(idle_ms))),
+    }
+}
+
 impl Admin {
     pub(crate) async fn diagnosis(&self, id: &str) -> Diagnosis {
         let shard = self.node.shard_of(id);
@@ -254,20 +266,8 @@ impl Admin {
             is_silent = view.activity.in_flight > 0
                 && view.activity.last_acknowledgement_ms == first.last_acknowledgement_ms;
         }
-        let activity = view.activity;
-        let now = clock::now();
-        let counters = ClientCounters {
-            received: activity.received,
-            sent: activity.sent,
-            in_flight: activity.in_flight,
-            max_in_flight: activity.window,
-            last_packet_at: Some(Timestamp(
-                now.wall_ms
-                    .saturating_sub(now.mono_ms.saturating_sub(activity.last_packet_ms)),
-            )),
-        };
         Some(LiveClient {
-            counters,
+            counters: counters_of(&view),
             is_silent,
             queued: inspection::queue(&self.node, connection.connection, 0, false)
                 .await

@@ -420,6 +420,9 @@ fn refusal_remedy(cause: RefusalCause) -> &'static str {
         RefusalCause::TlsHandshake => {
             "Check that the device uses TLS, trusts the CA, and has a valid certificate if it needs one."
         }
+        RefusalCause::HandshakeTimeout => {
+            "Check the device's network, and that it speaks the listener's protocol. For slow devices, raise handshake-timeout and no-connect-idle-timeout."
+        }
         RefusalCause::ForeignSession => {
             "Give the device its own client id, or delete the other user's session."
         }
@@ -483,6 +486,12 @@ type Cause = (&'static str, &'static str);
 
 /// Findings name a reason by its text, which all releases share.
 fn drop_cause(text: &str) -> Cause {
+    if text == troupemq_core::signal::DropCause::NODE_LOST {
+        return (
+            "the client's node was lost or unreachable",
+            "Use a persistent session and QoS 1 to keep messages through a failover.",
+        );
+    }
     if text == refused_delivery::TEXT {
         return (
             "the client answered with an error in PUBACK or PUBREC",
@@ -540,8 +549,8 @@ fn of_drop(reason: DropReason) -> Cause {
             "Delete retained messages, or raise their limits.",
         ),
         DropReason::InternalError => (
-            "the client's node was lost or unreachable, or of another internal error",
-            "Use a persistent session and QoS 1 to keep messages through a failover. If no node or link failed then, report this with a diagnostic archive.",
+            "of an internal error",
+            "Report this with a diagnostic archive.",
         ),
     }
 }

@@ -73,7 +73,7 @@ fn added_property(dropped: &Dropped) -> Option<Property> {
             };
             Some((ByteString::from_static(REFUSAL), value.into()))
         }
-        None => {
+        Some(DropCause::NodeLost) | None => {
             ends_with_mark(&dropped.message.user_properties).then(|| detail(dropped.reason.text()))
         }
     }

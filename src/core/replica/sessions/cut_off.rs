@@ -36,8 +36,9 @@ pub struct CutOff {
     /// When the first and the last connection ended.
     pub first_ms: u64,
     pub last_ms: u64,
+    /// The clients that are awaited. From cluster version 12, these are only those that can return.
     pub clients: u64,
-    /// The clients whose sessions ended with their connections.
+    /// The clients whose sessions ended with their connections, whether or not they are awaited.
     pub sessions_ended: u64,
     /// The clients that exceeded the memory limit, so that their return is not noticed.
     pub untracked: u64,
@@ -90,6 +91,20 @@ impl CutOffs {
             cut_off.clients += 1;
             cut_off.sessions_ended += u64::from(session_ends);
             cut_off.untracked += u64::from(!is_tracked);
+        }
+    }
+
+    /// Like `add`, for a client whose session has ended, and that returns with another id.
+    pub(crate) fn add_unawaited(
+        &mut self,
+        connection: ConnectionRef,
+        now_ms: u64,
+        dirty: &mut DirtyRecords,
+    ) {
+        let number = self.open_number(connection, now_ms, dirty);
+        if let Some(cut_off) = self.change(number, dirty) {
+            cut_off.last_ms = now_ms;
+            cut_off.sessions_ended += 1;
         }
     }
 

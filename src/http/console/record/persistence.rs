@@ -92,7 +92,10 @@ pub(super) async fn run(recorder: Arc<Recorder>) {
     let mut has_failed = false;
     let saves = RateLimited::with_burst(SAVE_EVERY, SAVES_BURST);
     let mut read_bytes_at_write = 0;
+    let finishing = recorder.context.finishing();
     loop {
+        // The queues of clean sessions are dropped late in a stop.
+        let is_last = finishing.is_cancelled();
         let history = History {
             has_stopped: stopping.is_cancelled(),
             ..recorder.history(cluster)
@@ -119,12 +122,16 @@ pub(super) async fn run(recorder: Arc<Recorder>) {
             read_bytes_at_write = read_bytes;
             written_at = Some(Instant::now());
         }
-        if history.has_stopped {
+        if is_last {
             return;
         }
-        stopping
-            .run_until_cancelled(tokio::time::sleep(CHECK_EVERY))
-            .await;
+        if history.has_stopped {
+            finishing.cancelled().await;
+        } else {
+            stopping
+                .run_until_cancelled(tokio::time::sleep(CHECK_EVERY))
+                .await;
+        }
     }
 }
 

@@ -31,7 +31,11 @@ pub struct TimelineEntry {
     /// In the whole cluster, from the start to the end.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub messages_dropped: Option<u64>,
-    /// The clients that had no persistent session.
+    /// The same by reason.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub dropped_by_reason: BTreeMap<String, u64>,
+    /// The clients that had no persistent session. Those with an id that the broker has assigned
+    /// cannot return, so `clients` leaves them out.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sessions_ended: Option<u64>,
     /// The clients that have not connected since. They are known for a day.
@@ -179,6 +183,7 @@ impl From<Failover> for TimelineEntry {
             failover,
             ended_at: None,
             messages_dropped: None,
+            dropped_by_reason: BTreeMap::new(),
             sessions_ended: None,
             clients_missing: None,
         }
@@ -212,6 +217,7 @@ impl Recorder {
                 failover: it.into(),
                 ended_at: it.ended_ms.map(|at_ms| Timestamp(it.wall_ms(at_ms))),
                 messages_dropped: Some(it.messages_dropped()),
+                dropped_by_reason: it.dropped_by_reason(),
                 sessions_ended: Some(it.clients.sessions_ended),
                 clients_missing: missing.get(&it.id).copied(),
             });

@@ -62,8 +62,8 @@ use crate::replica::{
     Command, ConnectionRef, NodeId, RoutingOptions, ShardId, Target, Targets, consumer,
 };
 use crate::routing::{ClientMatch, GroupMatch, Matches, RouteState};
+use crate::signal::Receiver;
 use crate::signal::shortage::Shortage;
-use crate::signal::{DropReason, Receiver};
 
 use admission::{Admission, AdmissionRefusal, Request, Reservations, admit};
 pub(crate) use readable::Readers;
@@ -356,8 +356,7 @@ pub(crate) fn deliver_to_member(
                 client: member.route.client.clone(),
             };
             let lost = delivery(message, QoS::AtMostOnce, retain, SubscriptionIds::new());
-            node.signals
-                .dropped(&lost, receiver, DropReason::InternalError, clock::wall_ms());
+            node.signals.node_lost(&lost, receiver, clock::wall_ms());
         }
     }
     true

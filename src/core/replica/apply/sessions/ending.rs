@@ -186,15 +186,7 @@ impl State {
             .has(since::CLUSTER_EVENTS)
             .then(|| EndedOn::new(ended.connection.node, ending.node_fault()));
         if ended_on.is_some_and(|on| on.fault.is_some()) && !is_internal(client) {
-            let limit_factor = self.limit_factor();
-            self.sessions.cut_offs.add(
-                client,
-                ended.connection,
-                ended.session_ends,
-                scope.now_ms,
-                limit_factor,
-                &mut self.dirty,
-            );
+            self.count_cut_off(client, ended.connection, ended.session_ends, scope.now_ms);
         }
         if let Some(facts) = ended.lifecycle {
             let event = LifecycleEvent::Disconnected {

@@ -8,12 +8,40 @@ use bytestring::ByteString;
 use crate::mqtt::Message;
 use crate::replica::apply::scope::Scope;
 use crate::replica::event::Outcome;
+use crate::replica::ids::ConnectionRef;
 use crate::replica::message::shift;
 use crate::replica::outbox::OutboxEvent;
 use crate::replica::sessions::{Checkpoint, CutOff};
+use crate::replica::since;
 use crate::replica::state::State;
 
 impl State {
+    /// Counts a connection that has ended with its node. Call it before the session is removed.
+    pub(super) fn count_cut_off(
+        &mut self,
+        client: &ByteString,
+        connection: ConnectionRef,
+        session_ends: bool,
+        now_ms: u64,
+    ) {
+        let session = self.sessions.get(client);
+        let is_id_assigned = session.is_some_and(|it| it.facts.client_id_assigned);
+        let limit_factor = self.limit_factor();
+        let (cut_offs, dirty) = (&mut self.sessions.cut_offs, &mut self.dirty);
+        if session_ends && is_id_assigned && self.rules.has(since::UNAWAITED_IDS) {
+            cut_offs.add_unawaited(connection, now_ms, dirty);
+        } else {
+            cut_offs.add(
+                client,
+                connection,
+                session_ends,
+                now_ms,
+                limit_factor,
+                dirty,
+            );
+        }
+    }
+
     /// See `Command::Announce`.
     pub(in crate::replica::apply) fn announce(
         &mut self,

@@ -173,6 +173,12 @@ impl SignalBus {
         self.dropped_because(delivery, receiver, reason, None, at_ms);
     }
 
+    /// Signals that a delivery could not be sent to the node of its receiver.
+    pub(crate) fn node_lost(&self, delivery: &Delivery, receiver: Receiver, at_ms: u64) {
+        let cause = DropCause::NodeLost;
+        self.dropped_because(delivery, receiver, cause.reason(), Some(cause), at_ms);
+    }
+
     /// Like `dropped`, with `Dropped::cause`.
     pub(crate) fn dropped_because(
         &self,
