@@ -1,6 +1,8 @@
 //! Each refused connect is counted once, under its cause, and has a line in `event.log`.
 
-use std::net::SocketAddr;
+use std::io::Write;
+use std::net::{SocketAddr, TcpStream};
+use std::time::Duration;
 
 use tokio::task::JoinSet;
 
@@ -12,7 +14,7 @@ use crate::harness::permit::{Weight, acquire};
 use crate::harness::rbac::{Rbac, User};
 use crate::harness::{SOON, ports, wait};
 use crate::mqtt::transports::pki::Pki;
-use crate::mqtt::transports::{KINDS, address};
+use crate::mqtt::transports::{KINDS, address, config};
 
 /// Checks the causes of the refusals so far.
 #[track_caller]
@@ -109,6 +111,30 @@ async fn each_refusal_is_counted_and_logged_once() {
     });
     let lines = log.matches("was refused").count() + log.matches("failed to authenticate").count();
     assert_eq!(lines, expected.len(), "{log}");
+}
+
+#[test]
+fn a_handshake_that_times_out_is_a_refusal() {
+    let _permit = acquire(Weight::Node);
+    let pki = Pki::new();
+    let node = Node::ready(config(&pki, "NONE", Duration::from_secs(1)));
+    let header = "PROXY TCP4 192.0.2.1 10.0.0.1 49152 1883\r\n";
+    let stalled = [
+        (KINDS[0], "PROXY TCP4".to_owned()),
+        (KINDS[1], format!("{header}\x16\x03\x01")),
+        (KINDS[2], format!("{header}GET /mqtt")),
+    ];
+    let _open = stalled.map(|(kind, start)| {
+        let mut socket = TcpStream::connect(address(&node, kind)).unwrap();
+        socket.write_all(start.as_bytes()).unwrap();
+        socket
+    });
+    assert_counted(&node, &["handshake-timeout"; 3]);
+    wait::until("the log has a warning", SOON, || {
+        (node.stderr() + &node.stdout())
+            .contains("failed: timed out")
+            .then_some(())
+    });
 }
 
 #[tokio::test]

@@ -100,7 +100,10 @@ async fn handshake(
         ));
     };
     let (stream, _) = tls.accept(stream).await.inspect_err(|error| {
-        if error.kind() == io::ErrorKind::InvalidData {
+        if matches!(
+            error.kind(),
+            io::ErrorKind::InvalidData | io::ErrorKind::TimedOut
+        ) {
             service.node.metrics.own.tls_handshakes_failed_total.inc();
             warn_limited!(HANDSHAKE, address = %peer, %error, "refused an SSE client");
         }

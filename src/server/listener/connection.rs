@@ -10,12 +10,14 @@ use bytes::Bytes;
 use tokio::net::TcpStream;
 use tokio_rustls::rustls;
 
+use super::deadline::Deadline;
 use super::departure::is_closed;
 use super::handshake_limit::{HANDSHAKES_MAX, HandshakeLimit};
 use super::stream::{PrefixedStream, Socket, StreamTransport};
 use super::websocket::{self, transport::WebSocketTransport};
 use super::{proxy, tls};
 use crate::actor::Transport;
+use crate::actor::findings::RefusalCause;
 use crate::actor::mailbox::transport::{Accepted, ListenerName, PeerCertificate, TransportDetails};
 use crate::config::settings::ListenerSettings;
 use crate::telemetry::RateLimited;
@@ -78,7 +80,11 @@ impl Endpoint {
         let mut local = false;
         let mut details = TransportDetails::default();
         if self.proxy_protocol {
-            match with_timeout(self.idle_timeout, proxy::read(&mut stream)).await? {
+            let preamble = Deadline::after(self.idle_timeout)
+                .run(proxy::read(&mut stream))
+                .await
+                .map_err(|error| classify(Step::ProxyHeader, error, None))??;
+            match preamble {
                 proxy::Preamble::Absent(read) => prefix = read,
                 proxy::Preamble::Header(_)
                     if !settings.trusted_proxies.is_empty()
@@ -99,8 +105,10 @@ impl Endpoint {
         // Most health checks close right after the header.
         if local
             && !matches!(
-                with_timeout(self.idle_timeout, stream.peek(&mut [0])).await,
-                Ok(1)
+                Deadline::after(self.idle_timeout)
+                    .run(stream.peek(&mut [0]))
+                    .await,
+                Ok(Ok(1))
             )
         {
             return Ok(None);
@@ -135,7 +143,7 @@ impl Endpoint {
                 let (stream, certificate) = tls
                     .accept(stream)
                     .await
-                    .map_err(|error| classify_tls_error(error, accepted.peer()))?;
+                    .map_err(|error| classify(Step::Tls, error, accepted.peer()))?;
                 accepted.secure = true;
                 details.tls = Some(super::described::tls(stream.get_ref().1));
                 sha256 = super::described::certificate_sha256(stream.get_ref().1);
@@ -153,18 +161,22 @@ impl Endpoint {
                     .peer_ip
                     .is_some_and(|peer| settings.is_trusted_proxy(peer));
                 let upgrade = async {
+                    let mut deadline = Deadline::after(self.idle_timeout);
                     // A client counts only once it has sent a byte.
                     if let Socket::Plain(stream) = &socket {
-                        stream.readable().await?;
+                        deadline.run(stream.readable()).await??;
                     }
-                    let permit = UPGRADES.with(HandshakeLimit::clone).acquire().await?;
+                    let limit = UPGRADES.with(HandshakeLimit::clone);
+                    let permit = deadline.exclude(limit.acquire()).await?;
                     if is_closed(socket.tcp()) {
                         return Err(io::ErrorKind::UnexpectedEof.into());
                     }
                     let upgrade = websocket::upgrade(socket, endpoint, settings, from_proxy);
-                    permit.run(Box::pin(upgrade)).await?
+                    Box::pin(deadline.run(permit.run(Box::pin(upgrade)))).await??
                 };
-                let (socket, client) = with_timeout(self.idle_timeout, upgrade).await?;
+                let (socket, client) = upgrade
+                    .await
+                    .map_err(|error| classify(Step::Upgrade, error, accepted.peer()))?;
                 if client.is_some() {
                     accepted.set_peer(client);
                 }
@@ -193,21 +205,53 @@ impl Endpoint {
     }
 }
 
-/// A TLS handshake that one side rejected. `peer` comes from the PROXY header if there was one.
+/// A step before MQTT.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Step {
+    ProxyHeader,
+    Tls,
+    Upgrade,
+}
+
+impl Step {
+    fn name(self) -> &'static str {
+        match self {
+            Self::ProxyHeader => "reading the PROXY header",
+            Self::Tls => "TLS handshake",
+            Self::Upgrade => "WebSocket upgrade",
+        }
+    }
+}
+
+/// A step that timed out, or a TLS handshake that one side rejected. `peer` comes from the PROXY
+/// header if there was one.
 #[derive(Debug, thiserror::Error)]
-#[error("TLS handshake failed: {error}")]
-pub(crate) struct HandshakeFailed {
+#[error("{} failed: {error}", step.name())]
+pub(super) struct HandshakeFailed {
+    pub step: Step,
     pub peer: Option<SocketAddr>,
     error: io::Error,
 }
 
-/// Wraps TLS protocol errors in `HandshakeFailed`, to distinguish them from network errors.
-fn classify_tls_error(error: io::Error, peer: Option<SocketAddr>) -> io::Error {
-    match error.get_ref() {
-        Some(inner) if inner.is::<rustls::Error>() => {
-            io::Error::new(error.kind(), HandshakeFailed { peer, error })
+impl HandshakeFailed {
+    pub(super) fn cause(&self) -> RefusalCause {
+        if self.error.kind() == io::ErrorKind::TimedOut {
+            RefusalCause::HandshakeTimeout
+        } else {
+            RefusalCause::TlsHandshake
         }
-        _ => error,
+    }
+}
+
+/// Wraps timeouts and TLS protocol errors in `HandshakeFailed`, to distinguish them from network
+/// errors.
+fn classify(step: Step, error: io::Error, peer: Option<SocketAddr>) -> io::Error {
+    let is_rejected =
+        step == Step::Tls && error.get_ref().is_some_and(|it| it.is::<rustls::Error>());
+    if is_rejected || error.kind() == io::ErrorKind::TimedOut {
+        io::Error::new(error.kind(), HandshakeFailed { step, peer, error })
+    } else {
+        error
     }
 }
 
@@ -228,17 +272,6 @@ fn apply_proxy_header(accepted: &mut Accepted, header: proxy::Header, authentica
             };
             accepted.certificate = Some(Box::new(certificate));
         }
-    }
-}
-
-/// Runs a step with a timeout.
-pub(super) async fn with_timeout<T>(
-    limit: Duration,
-    step: impl Future<Output = io::Result<T>>,
-) -> io::Result<T> {
-    match actix_rt::time::timeout(limit, step).await {
-        Ok(outcome) => outcome,
-        Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, "timed out")),
     }
 }
 

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::{Instant, timeout};
 
+use super::deadline::Deadline;
 use crate::actor::context::resources::Resources;
 
 /// The most new handshakes of an arbiter, and also the most slow ones.
@@ -61,7 +61,7 @@ impl HandshakeLimit {
         }
     }
 
-    /// Waits for a permit. The caller applies the handshake's timeout.
+    /// Waits for a permit. The caller excludes this from the handshake's timeout.
     pub(super) async fn acquire(self) -> io::Result<HandshakePermit> {
         let new = Arc::clone(&self.new)
             .acquire_owned()
@@ -75,15 +75,16 @@ impl HandshakePermit {
     /// Runs the handshake. Fails with `TimedOut` if it is evicted.
     pub(super) async fn run<F: Future + Unpin>(self, mut handshake: F) -> io::Result<F::Output> {
         let Self { limit, new } = self;
-        let began = Instant::now();
+        let mut taken = Duration::ZERO;
         let _slow = loop {
-            if let Ok(outcome) = timeout(SLOW_AFTER, &mut handshake).await {
+            if let Ok(outcome) = Deadline::after(SLOW_AFTER).run(&mut handshake).await {
                 return Ok(outcome);
             }
+            taken += SLOW_AFTER;
             if let Ok(slow) = limit.slow.try_acquire() {
                 break slow;
             }
-            if began.elapsed() >= EVICT_AFTER && limit.new.available_permits() == 0 {
+            if taken >= EVICT_AFTER && limit.new.available_permits() == 0 {
                 return Err(io::Error::new(
                     io::ErrorKind::TimedOut,
                     "too many slow handshakes",
@@ -100,7 +101,7 @@ mod tests {
     use std::pin::pin;
 
     use futures_util::future::join_all;
-    use tokio::time::sleep;
+    use tokio::time::{Instant, sleep};
 
     use super::*;
 

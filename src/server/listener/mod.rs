@@ -7,6 +7,7 @@ mod admission;
 pub mod availability;
 mod backlog;
 pub mod connection;
+mod deadline;
 mod departure;
 mod described;
 mod handshake_limit;
@@ -42,7 +43,7 @@ use crate::telemetry::RateLimited;
 use admission::Admitter;
 use availability::ClientPort;
 use backlog::Backlog;
-use connection::{Endpoint, HandshakeFailed, Opened};
+use connection::{Endpoint, HandshakeFailed, Opened, Step};
 use open_files::FileBudget;
 use pacer::HandshakePacer;
 use refusal::Refusals;
@@ -302,12 +303,14 @@ fn open(local: Rc<Local>, listener: Arc<Listener>, stream: TcpStream, peer: Sock
                 .and_then(|inner| inner.downcast_ref::<HandshakeFailed>())
             {
                 Some(failed) => {
-                    local.node().metrics.own.tls_handshakes_failed_total.inc();
+                    if failed.step == Step::Tls {
+                        local.node().metrics.own.tls_handshakes_failed_total.inc();
+                    }
                     let listener = &endpoint.listener.name;
                     let address = failed.peer.unwrap_or(peer);
                     crate::warn_limited!(HANDSHAKE, %listener, %address, %error, "refused a client");
                     let reason = error.to_string();
-                    record_refusal(local.node(), address, RefusalCause::TlsHandshake, &reason);
+                    record_refusal(local.node(), address, failed.cause(), &reason);
                 }
                 None => tracing::debug!(%peer, %error, "a connection ended before MQTT began"),
             },

@@ -41,6 +41,12 @@ const STEPS_IN_ORDER: u32 = 8;
 
 thread_local! {
     static CURRENT: Rc<HandshakePacer> = Rc::default();
+    static TIME_QUEUED: Cell<Duration> = const { Cell::new(Duration::ZERO) };
+}
+
+/// How long the handshake whose step is running has waited for its turns. 0 outside a step.
+pub(super) fn time_queued() -> Duration {
+    TIME_QUEUED.get()
 }
 
 /// Schedules the handshakes of all listeners on one arbiter.
@@ -183,10 +189,20 @@ impl Ticket {
     /// Runs each step of a handshake in its turn. The caller pins it, so that the task holds only
     /// one copy.
     pub(super) async fn pace<F: Future>(&mut self, mut handshake: Pin<&mut F>) -> F::Output {
+        let mut queued = Duration::ZERO;
+        let mut queued_since = None;
         poll_fn(|cx| {
-            std::task::ready!(self.poll_turn(cx));
+            if self.poll_turn(cx).is_pending() {
+                queued_since.get_or_insert_with(Instant::now);
+                return Poll::Pending;
+            }
             let began = Instant::now();
+            if let Some(since) = queued_since.take() {
+                queued += began - since;
+            }
+            TIME_QUEUED.set(queued);
             let outcome = handshake.as_mut().poll(cx);
+            TIME_QUEUED.set(Duration::ZERO);
             self.pacer.charge(began.elapsed());
             self.steps = self.steps.saturating_add(1);
             if self.steps >= STEPS_IN_ORDER {

@@ -159,3 +159,37 @@ async fn new_connections_wait_for_the_connect_window_only_while_messages_are_sto
         assert!(limited <= 32 && unlimited >= 100, "{limited}, {unlimited}");
     }
 }
+
+#[actix_rt::test]
+async fn the_wait_for_a_turn_does_not_count_towards_a_timeout() {
+    tokio::time::pause();
+    let seconds = Duration::from_secs;
+    let pacer = HandshakePacer::current();
+    let older = pacer.ticket();
+    let began = Instant::now();
+    // The peer takes one second for each of its flights, and sends only two.
+    let flights = Cell::new(0);
+    let handshake = pin!(async {
+        let deadline = crate::listener::deadline::Deadline::after(seconds(10));
+        let steps = async {
+            for _ in 0..2 {
+                tokio::time::sleep(seconds(1)).await;
+                flights.update(|count| count + 1);
+            }
+            pending::<()>().await;
+        };
+        deadline.run(steps).await
+    });
+    let storm = async {
+        let waker = Waker::noop().clone();
+        pacer.waiting.borrow_mut().insert(older.number, waker);
+        tokio::time::sleep(seconds(61)).await;
+        drop(older);
+        pacer.start_slice(Duration::ZERO, 100);
+    };
+    let mut ticket = pacer.ticket();
+    let (outcome, ()) = tokio::join!(biased; ticket.pace(handshake), storm);
+    assert!(outcome.is_err());
+    assert_eq!(flights.get(), 2);
+    assert_eq!((began.elapsed() + seconds(1) / 2).as_secs(), 70);
+}

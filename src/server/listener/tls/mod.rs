@@ -16,7 +16,7 @@ use tokio::io::AsyncWriteExt;
 use tokio_rustls::rustls::ServerConfig;
 use tokio_rustls::server::{StartHandshake, TlsStream};
 
-use super::connection::with_timeout;
+use super::deadline::Deadline;
 use super::departure::is_closed;
 use super::handshake_limit::{HANDSHAKES_MAX, HandshakeLimit};
 use super::stream::PrefixedStream;
@@ -64,7 +64,7 @@ impl Acceptor {
         &self,
         stream: PrefixedStream,
     ) -> io::Result<(TlsStream<PrefixedStream>, Option<PeerCertificate>)> {
-        let stream = with_timeout(self.handshake_timeout, self.handshake(stream)).await?;
+        let stream = self.handshake(stream).await?;
         let (_, session) = stream.get_ref();
         if let Some(tickets) = &self.tickets {
             tickets.count_handshake(session.handshake_kind());
@@ -77,9 +77,11 @@ impl Acceptor {
     }
 
     async fn handshake(&self, stream: PrefixedStream) -> io::Result<TlsStream<PrefixedStream>> {
+        let mut deadline = Deadline::after(self.handshake_timeout);
         // A client counts only once it has sent a byte.
-        stream.readable().await?;
-        let permit = HANDSHAKES.with(HandshakeLimit::clone).acquire().await?;
+        deadline.run(stream.readable()).await??;
+        let limit = HANDSHAKES.with(HandshakeLimit::clone);
+        let permit = deadline.exclude(limit.acquire()).await?;
         // In a long storm, clients give up while they wait. Their handshakes would take the time of
         // those that remain.
         if is_closed(stream.tcp()) {
@@ -87,7 +89,8 @@ impl Acceptor {
         }
         let config = Arc::clone(&self.config.read());
         // Boxed, so that a connection that waits for its permit stays small.
-        match permit.run(Box::pin(negotiate(config, stream))).await? {
+        let negotiating = permit.run(Box::pin(negotiate(config, stream)));
+        match Box::pin(deadline.run(negotiating)).await?? {
             Ok(stream) => Ok(stream),
             Err((error, stream)) => {
                 linger::close(stream).await;

@@ -523,23 +523,27 @@ async fn a_handshake_has_its_time_and_not_more() {
 }
 
 #[actix_rt::test]
-async fn handshakes_above_the_limit_wait_within_their_time() {
+async fn the_wait_for_a_permit_does_not_count_towards_the_timeout() {
     let rig = Rig::new(ClientAuthentication::None);
-    let (_, config) = Reloader::start(Arc::new(rig.settings.clone())).unwrap();
-    let current = Acceptor::new(config, Duration::from_millis(200));
+    let (current, _) = rig.start();
     let all = take_permits(HANDSHAKES_MAX);
     let client = connector(&rig.ca, None, &[]);
-    assert_eq!(
-        connect(&current, &client).await.0.unwrap_err().kind(),
-        io::ErrorKind::TimedOut
-    );
-    let release = async {
-        actix_rt::time::sleep(Duration::from_millis(20)).await;
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    let socket = TcpStream::connect(address).await.unwrap();
+    let (stream, _) = listener.accept().await.unwrap();
+    let serve = async {
+        stream.readable().await.unwrap();
+        let mut accept = Box::pin(current.accept(PrefixedStream::new(bytes::Bytes::new(), stream)));
+        tokio::time::pause();
+        let queued = tokio::time::timeout(2 * current.handshake_timeout, &mut accept).await;
+        assert!(queued.is_err(), "the handshake ended without a permit");
+        tokio::time::resume();
         drop(all);
+        accept.await
     };
-    let patient = Arc::new(rig.start().0);
-    let ((accepted, _), ()) = tokio::join!(connect(&patient, &client), release);
-    assert!(accepted.is_ok());
+    let (accepted, _connected) = tokio::join!(serve, client.connect(name(), socket));
+    assert!(accepted.is_ok(), "{:?}", accepted.err());
     assert_eq!(
         take_permits(HANDSHAKES_MAX).len(),
         HANDSHAKES_MAX,
