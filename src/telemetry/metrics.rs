@@ -1,5 +1,7 @@
 //! The metric registry of one node.
 
+use std::collections::BTreeMap;
+
 use parking_lot::Mutex;
 use prometheus::{IntCounterVec, IntGauge, Opts, Registry, TextEncoder};
 
@@ -22,7 +24,10 @@ use crate::mqtt::{Packet, ReasonCode};
 use crate::signal::removal::{Removal, RemovalReason};
 use crate::signal::{DropReason, Initiator};
 
-/// All metrics of one node, shared through an `Arc`. Updating a counter takes no lock.
+/// Numbers of dropped and removed messages, by the text of their reason.
+pub type DropCounts = BTreeMap<&'static str, u64>;
+
+/// All metrics of one node, shared through an `Arc`. Only counting a lost message takes a lock.
 #[derive(Debug)]
 pub struct Metrics {
     registry: Registry,
@@ -43,6 +48,8 @@ pub struct Metrics {
     pub dead_without_events: std::sync::atomic::AtomicI64,
     /// Messages that were removed together from a queue. `dropped.count` does not include them.
     pub removed_in_bulk: std::sync::atomic::AtomicI64,
+    /// Only the record of failovers shows them.
+    drop_counts: Mutex<DropCounts>,
     packets: PacketCounts,
     /// Client traffic in bytes, indexed by `READ` and `WRITTEN`.
     transferred: PerThread<2>,
@@ -93,6 +100,7 @@ impl Metrics {
             refusals: RefusalMetrics::register(&registry)?,
             dead_without_events: 0.into(),
             removed_in_bulk: 0.into(),
+            drop_counts: Mutex::default(),
             packets: PacketCounts::register(&registry)?,
             transferred: PerThread::default(),
             summing: Mutex::default(),
@@ -229,6 +237,7 @@ impl Metrics {
     /// Like `dropped_because`. It also counts a message that its receiver may not read as removed,
     /// and has a counter for refusals.
     pub fn dropped(&self, dropped: &crate::signal::Dropped) {
+        self.count_drops(dropped.reason_text(), 1);
         if dropped.is_refused() {
             return self.vitals.deliveries_refused_total.inc();
         }
@@ -242,11 +251,26 @@ impl Metrics {
 
     /// Counts queued messages that were removed undelivered. Call it once in the cluster.
     pub fn removed(&self, removal: &Removal) {
+        self.count_drops(removal.reason.text(), removal.messages);
         self.count_removed(removal.reason, removal.messages);
         self.removed_in_bulk.fetch_add(
             i64::try_from(removal.messages).unwrap_or(0),
             std::sync::atomic::Ordering::Relaxed,
         );
+    }
+
+    fn count_drops(&self, reason: &'static str, messages: u64) {
+        *self.drop_counts.lock().entry(reason).or_default() += messages;
+    }
+
+    /// The messages of [`Self::dropped`] and [`Self::removed`].
+    pub fn drop_counts(&self) -> DropCounts {
+        self.drop_counts.lock().clone()
+    }
+
+    /// The sum of [`Self::drop_counts`].
+    pub fn drop_total(&self) -> u64 {
+        self.drop_counts.lock().values().sum()
     }
 
     pub fn count_removed(&self, reason: RemovalReason, messages: u64) {

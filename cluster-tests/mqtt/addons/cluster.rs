@@ -290,7 +290,7 @@ async fn messages_to_a_killed_node_are_reported_as_dropped(trio: &mut Trio) {
                 (&*message.topic, &*message.payload),
                 ("$dropped/live/1", &b"x"[..])
             );
-            assert_eq!(value("hmq-drop-reason"), "Internal Error");
+            assert_eq!(value("hmq-drop-reason"), "Node Lost");
             told.insert(
                 value("hmq-drop-client"),
                 (

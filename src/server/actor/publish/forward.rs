@@ -25,7 +25,7 @@ use crate::replica::event::Outcome;
 use crate::replica::large_payload::INLINE_BYTES_MAX;
 use crate::replica::{Command, Incarnation, NodeId, ShardId};
 use crate::routing::{ClientRoute, Matches};
-use crate::signal::{DropReason, Receiver};
+use crate::signal::Receiver;
 
 use super::{connection_of, delivery, is_stored_for, routed_sessions, send_to_node};
 
@@ -377,11 +377,7 @@ fn raise_lost(node: &ServerContext, message: &Arc<Message>, receivers: &[(Arc<Cl
     let now_ms = clock::wall_ms();
     for (route, qos) in receivers {
         let lost = delivery(message, *qos, false, SubscriptionIds::new());
-        node.signals.dropped(
-            &lost,
-            Receiver::Client(route.client.clone()),
-            DropReason::InternalError,
-            now_ms,
-        );
+        node.signals
+            .node_lost(&lost, Receiver::Client(route.client.clone()), now_ms);
     }
 }

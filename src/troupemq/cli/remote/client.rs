@@ -8,6 +8,7 @@ use super::Error;
 use super::abandoned::Abandoned;
 use super::api::{Api, CommonArgs, parse, segment};
 use super::diagnosis::{Check, Why};
+use super::missing::Missing;
 use super::output::{self, or_dash, table, time, visible};
 use super::queue::{self, Peek};
 use super::reauthorize::Reauthorize;
@@ -39,6 +40,8 @@ enum ClientCommand {
     },
     /// Show why a client gets no messages, or list all clients that have trouble
     Why(Why),
+    /// List the clients that a failover of the last day has disconnected, and that are not back
+    Missing(Missing),
     /// Show whether a client would receive a message on a topic, or may publish one
     Check(Check),
     /// Ask the HTTP service or the database again, and end the logins and subscriptions that it no
@@ -148,6 +151,7 @@ Examples:
   troupemq client show 'mount:acme/#pump-7'
   troupemq client why
   troupemq client why pump-7
+  troupemq client missing
   troupemq client check pump-7 plant/7/command
   troupemq client reauthorize --username ann
   troupemq client disconnect pump-7
@@ -161,6 +165,7 @@ pub(super) fn run(arguments: &ClientArgs) -> Result<(), Error> {
         ClientCommand::List(search) => list(&api, search, json),
         ClientCommand::Show { id } => show(&api, id, json),
         ClientCommand::Why(why) => why.run(&api, json),
+        ClientCommand::Missing(missing) => missing.run(&api, json),
         ClientCommand::Abandoned(abandoned) => abandoned.run(&api, json),
         ClientCommand::Check(check) => check.run(&api, json),
         ClientCommand::Reauthorize(reauthorize) => reauthorize.run(&api, json),
@@ -321,6 +326,7 @@ fn show(api: &Api, id: &str, json: bool) -> Result<(), Error> {
 fn details(client: ClientDetails) -> String {
     let last = client.last_connection.as_ref();
     let connection = client.connection.as_ref();
+    let counters = connection.and_then(|it| it.counters);
     let limit = client
         .restrictions
         .as_ref()
@@ -374,6 +380,19 @@ fn details(client: ClientDetails) -> String {
             connection
                 .and_then(|it| it.keep_alive)
                 .map(|seconds| format!("{seconds} s")),
+        ),
+        (
+            "last packet",
+            counters.and_then(|it| it.last_packet_at).map(time),
+        ),
+        (
+            "messages",
+            counters.map(|it| {
+                format!(
+                    "{} from the client, {} to it, {} unacknowledged",
+                    it.received, it.sent, it.in_flight
+                )
+            }),
         ),
         ("expires", Some(expiry)),
         (

@@ -13,6 +13,7 @@ mod diagnosis;
 mod download;
 mod management;
 mod messages;
+mod missing;
 mod output;
 mod payloads;
 mod period;
