@@ -110,7 +110,7 @@ impl Broker {
             Kind::Troupemq => config::troupemq(port, free_address()?.port(), queue_max, feature),
             Kind::Mosquitto => config::mosquitto(port),
             Kind::Flashmq => config::flashmq(port, proc::open_files_max()?),
-            Kind::Rabbitmq | Kind::Nats => {
+            Kind::Rabbitmq | Kind::Nats | Kind::NatsSync | Kind::Rmqtt => {
                 return Err(format!("{} runs only as a cluster", program.label).into());
             }
         };

@@ -1,4 +1,4 @@
-//! The loads that compare three nodes of TroupeMQ, RabbitMQ and NATS.
+//! The loads that compare three nodes of TroupeMQ, RabbitMQ, NATS and rmqtt.
 //!
 //! They have at most a few hundred persistent subscribers, which is what RabbitMQ's manual
 //! recommends quorum queues for. The scenes of a round share a cluster, so each must remove its
@@ -66,7 +66,7 @@ pub(crate) fn full_load(stage: &mut Stage<'_>) -> Result<Round, Failure> {
         drain: DRAIN,
         ..flow(settings, Shape::Pairs { pairs: SUBSCRIBERS }, AtLeastOnce)
     };
-    loads::messages(stage, loads::persistent(plan))
+    loads::messages(stage, loads::persistent(plan)).map(with_losses)
 }
 
 pub(crate) fn offline(stage: &mut Stage<'_>) -> Result<Round, Failure> {
@@ -76,7 +76,16 @@ pub(crate) fn offline(stage: &mut Stage<'_>) -> Result<Round, Failure> {
         drain: DRAIN,
         ..loads::fill_160(stage.settings)
     };
-    loads::offline(stage, plan).map(without_memory)
+    loads::offline(stage, plan)
+        .map(without_memory)
+        .map(with_losses)
+}
+
+fn with_losses(mut round: Round) -> Round {
+    round
+        .values
+        .extend(round.lost.map(|lost| (figure::LOST, lost)));
+    round
 }
 
 /// A cluster reuses the memory of earlier scenes, so its growth says nothing.

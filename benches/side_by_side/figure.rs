@@ -49,6 +49,10 @@ pub(crate) const WRITTEN: Figure = lower("written", "MB per node and second");
 pub(crate) const ALL_BACK: Figure = lower("time until all are back", "s");
 pub(crate) const OTHERS_P99: Figure = lower("PUBACK in an outage, p99", "ms");
 pub(crate) const FAILOVER: Figure = lower("PUBACK in an outage, longest", "ms");
+pub(crate) const PROBE: Figure = lower("longest gap of a probe", "ms");
+pub(crate) const LOST: Figure = total("acknowledged messages lost");
+pub(crate) const UNCHECKED: Figure = total("messages not checked");
+pub(crate) const SESSIONS_LOST: Figure = total("sessions lost");
 pub(crate) const READINGS: Figure = total("readings acknowledged");
 pub(crate) const READINGS_MISSING: Figure = total("readings missing");
 pub(crate) const COMMANDS_MISSING: Figure = total("commands missing");
@@ -96,6 +100,8 @@ const fn total(name: &'static str) -> Figure {
 #[derive(Debug, Default)]
 pub(crate) struct Round {
     pub values: Vec<(Figure, f64)>,
+    /// The acknowledged messages that never arrived, if the load checks them.
+    pub lost: Option<f64>,
     /// What went wrong, such as lost messages.
     pub faults: Vec<String>,
     /// Whether the values are valid despite the faults. Otherwise a round with a fault does not
@@ -119,6 +125,7 @@ impl Round {
     /// A round that the load generator played and checked.
     pub(crate) fn checked(outcome: Outcome, values: Vec<(Figure, f64)>) -> Self {
         let refused = outcome.figure("refused").filter(|count| *count > 0.0);
+        let lost = outcome.figure("lost");
         let mut faults = outcome.faults;
         faults.extend(refused.map(|count| format!("{count} messages refused")));
         if faults.is_empty() && values.iter().any(|(_, value)| !value.is_finite()) {
@@ -126,12 +133,18 @@ impl Round {
         }
         Self {
             values,
+            lost,
             faults,
             counts_with_faults: false,
             bottleneck: outcome.load_tool.bottleneck,
             generator_use: outcome.load_tool.busiest_thread,
             series: outcome.series,
         }
+    }
+
+    pub(crate) fn value(&self, figure: Figure) -> Option<f64> {
+        let (_, value) = self.values.iter().find(|(of, _)| *of == figure)?;
+        Some(*value)
     }
 
     pub(crate) fn failed(error: &Failure) -> Self {

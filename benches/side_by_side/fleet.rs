@@ -6,13 +6,14 @@ use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use troupemq_load::{Mark, Observer, show};
+use troupemq_load::{Mark, Observer, TargetPlan, show};
 use troupemq_mqtt::ProtocolVersion;
 
 use super::figure::{self, Figure, Round};
 use super::generator::{self, Outcome};
 use super::loads::value;
 use super::logins;
+use super::probe::{self, Probe};
 use super::settings::Settings;
 use super::watch::Stage;
 use crate::Failure;
@@ -20,10 +21,12 @@ use crate::common::environment::{bench_directory, pick};
 use crate::common::{proc, process};
 
 /// The counts of a run, with their keys in its result.
-const COUNTS: [(Figure, &str); 7] = [
+const COUNTS: [(Figure, &str); 9] = [
     (figure::READINGS, "readings"),
     (figure::READINGS_MISSING, "readings_missing"),
     (figure::COMMANDS_MISSING, "commands_missing"),
+    (figure::UNCHECKED, "unchecked"),
+    (figure::SESSIONS_LOST, "sessions_lost"),
     (figure::DUPLICATED, "doubled"),
     (figure::STATES, "states"),
     (figure::STATES_WRONG, "states_wrong"),
@@ -80,7 +83,23 @@ pub(crate) fn play(stage: &Stage<'_>, failure: Option<NodeFailure>) -> Result<Ro
         .arg(format!("--rate={}", settings.fleet_rate))
         .arg(format!("--duration={}", settings.fleet_s))
         .arg(format!("--threads={}", settings.load_threads));
-    measure(vec![command], &mut Meter::new(stage, failure))
+    let mut meter = Meter::new(stage, failure);
+    if failure.is_some() {
+        meter.probed_server = Some(survivor(stage)?);
+    }
+    measure(vec![command], &mut meter)
+}
+
+/// The second server, with the login of the backend.
+fn survivor(stage: &Stage<'_>) -> Result<TargetPlan, Failure> {
+    let files = stage.files.as_ref().ok_or("the scene needs users")?.path();
+    let target = stage.target();
+    Ok(TargetPlan {
+        servers: Vec::from_iter(target.servers.get(1).cloned()),
+        version: target.version,
+        keep_alive: target.keep_alive,
+        ..logins::client(logins::read(files)?.last())
+    })
 }
 
 /// Two generators share the devices, because one process often may not open enough files.
@@ -156,6 +175,10 @@ fn measure(commands: Vec<Command>, meter: &mut Meter) -> Result<Round, Failure> 
     let values = [figures(&outcome), meter.values.clone()].concat();
     let mut round = Round::checked(outcome, values);
     round.counts_with_faults = true;
+    if let Some(probe_ms) = round.value(figure::PROBE) {
+        let fault = probe::disagreement(round.value(figure::FAILOVER), probe_ms);
+        round.faults.extend(fault);
+    }
     if failure.is_some() {
         // Devices fall behind their schedule because of the outage, and not the load generator.
         round.bottleneck = None;
@@ -187,6 +210,8 @@ fn figures(outcome: &Outcome) -> Vec<(Figure, f64)> {
 struct Meter {
     pids: Vec<u32>,
     failure: Option<NodeFailure>,
+    probed_server: Option<TargetPlan>,
+    probe: Option<Probe>,
     /// Every device has subscribed and published its birth by then.
     connected: Option<Usage>,
     begin: Option<Usage>,
@@ -205,6 +230,8 @@ impl Meter {
         Self {
             pids: stage.pids(),
             failure,
+            probed_server: None,
+            probe: None,
             connected: None,
             begin: None,
             values: Vec::new(),
@@ -215,6 +242,7 @@ impl Meter {
         if mark == Mark::Begin {
             self.connected = Some(self.usage()?);
             if let Some(failure) = self.failure {
+                self.probe = self.probed_server.as_ref().map(Probe::start).transpose()?;
                 thread::sleep(BEFORE_FAILURE);
                 process::send_signal(self.pids.remove(0), failure.signal)?;
             }
@@ -234,6 +262,9 @@ impl Meter {
                 (figure::WRITTEN, megabytes / node_seconds),
                 (figure::PEAK_MEMORY, (peak_bytes >> 20) as f64),
             ];
+            if let Some(probe) = self.probe.take() {
+                self.values.push((figure::PROBE, probe.finish()?));
+            }
             if let Some((after, before)) = after.disk_writes.zip(before.disk_writes) {
                 self.values
                     .push((figure::DISK_WRITES, (after - before) / node_seconds));

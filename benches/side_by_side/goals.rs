@@ -2,9 +2,9 @@
 //! absolute times differ by a factor of three between machines.
 
 use super::figure::{
-    ALL_BACK, CONNECTION_MEMORY, CONNECTS, CORES, CPU_BUSIEST, CPU_CONNECT, CPU_DELIVER,
-    CPU_MESSAGE, CPU_STORE, Combine, DELIVERED, DISK_WRITES, FAILOVER, Figure, MESSAGES, NOT_BACK,
-    P50, P99, READINGS_MISSING, STATES_WRONG,
+    ALL_BACK, COMMANDS_MISSING, CONNECTION_MEMORY, CONNECTS, CORES, CPU_BUSIEST, CPU_CONNECT,
+    CPU_DELIVER, CPU_MESSAGE, CPU_STORE, Combine, DELIVERED, DISK_WRITES, FAILOVER, Figure, LOST,
+    MESSAGES, NOT_BACK, P50, P99, PROBE, READINGS_MISSING, SESSIONS_LOST, STATES_WRONG, UNCHECKED,
 };
 use super::long_queues::CPU_COPY;
 
@@ -61,24 +61,49 @@ const fn shown(title: &'static str, scene: &'static str, figure: Figure) -> Goal
 }
 
 /// The summary of the comparison of clusters.
-pub(crate) const AGAINST_CLUSTERS: [Goal; 22] = [
+pub(crate) const AGAINST_CLUSTERS: [Goal; 33] = [
     shown("Fleet: median latency", "fleet", P50),
     shown("Fleet: p99 latency", "fleet", P99),
     shown("Fleet: CPU", "fleet", CORES),
+    shown("Fleet: readings missing", "fleet", READINGS_MISSING),
     shown("Fleet: wrong states", "fleet", STATES_WRONG),
     shown("Crash: readings missing", "fleet-crash", READINGS_MISSING),
+    shown("Crash: commands missing", "fleet-crash", COMMANDS_MISSING),
+    shown("Crash: messages not checked", "fleet-crash", UNCHECKED),
+    shown("Crash: sessions lost", "fleet-crash", SESSIONS_LOST),
     shown("Crash: wrong states", "fleet-crash", STATES_WRONG),
     shown("Crash: clients not back", "fleet-crash", NOT_BACK),
     shown("Crash: failover time", "fleet-crash", FAILOVER),
+    shown("Crash: longest gap of a probe", "fleet-crash", PROBE),
     shown("Crash: time until all are back", "fleet-crash", ALL_BACK),
     shown(
         "Silent machine: readings missing",
         "fleet-silent",
         READINGS_MISSING,
     ),
+    shown(
+        "Silent machine: commands missing",
+        "fleet-silent",
+        COMMANDS_MISSING,
+    ),
+    shown(
+        "Silent machine: messages not checked",
+        "fleet-silent",
+        UNCHECKED,
+    ),
+    shown(
+        "Silent machine: sessions lost",
+        "fleet-silent",
+        SESSIONS_LOST,
+    ),
     shown("Silent machine: wrong states", "fleet-silent", STATES_WRONG),
     shown("Silent machine: clients not back", "fleet-silent", NOT_BACK),
     shown("Silent machine: failover time", "fleet-silent", FAILOVER),
+    shown(
+        "Silent machine: longest gap of a probe",
+        "fleet-silent",
+        PROBE,
+    ),
     shown(
         "Silent machine: time until all are back",
         "fleet-silent",
@@ -106,6 +131,7 @@ pub(crate) const AGAINST_CLUSTERS: [Goal; 22] = [
     ),
     shown("Full load: CPU per message", "cluster-full", CPU_MESSAGE),
     shown("Full load: messages per second", "cluster-full", MESSAGES),
+    shown("Full load: messages lost", "cluster-full", LOST),
     shown(
         "Filling offline queues: CPU per message",
         "cluster-offline",
@@ -116,6 +142,7 @@ pub(crate) const AGAINST_CLUSTERS: [Goal; 22] = [
         "cluster-offline",
         CPU_DELIVER,
     ),
+    shown("Offline queues: messages lost", "cluster-offline", LOST),
 ];
 
 /// TroupeMQ's value divided by that of the best peer.

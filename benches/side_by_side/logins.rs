@@ -3,6 +3,8 @@
 use std::fs;
 use std::path::Path;
 
+use troupemq_load::{TargetPlan, TlsPlan};
+
 use crate::Failure;
 
 pub(crate) const FILE: &str = "logins.csv";
@@ -45,4 +47,20 @@ pub(crate) fn read(directory: &Path) -> Result<Vec<Login>, Failure> {
         })
     })
     .collect()
+}
+
+/// The settings of a client that logs in over TLS.
+pub(crate) fn client(login: Option<&Login>) -> TargetPlan {
+    TargetPlan {
+        tls: Some(TlsPlan {
+            ca_file: None,
+            insecure: true,
+            identity: None,
+            server_name: None,
+            resume: false,
+        }),
+        username: login.map(|login| login.name.clone()),
+        password: login.map(|login| login.password.clone()),
+        ..TargetPlan::default()
+    }
 }

@@ -1,4 +1,4 @@
-//! Compares three nodes of TroupeMQ with RabbitMQ and NATS, and one node with FlashMQ and
+//! Compares three nodes of TroupeMQ with RabbitMQ, NATS and rmqtt, and one node with FlashMQ and
 //! mosquitto. `scene.rs` lists the scenes, `goals.rs` the targets, and `settings.rs` the
 //! environment variables.
 //!
@@ -29,6 +29,7 @@ mod ordinary;
 mod page;
 mod part;
 mod peer_cluster;
+mod probe;
 mod report;
 mod results;
 mod round_trips;

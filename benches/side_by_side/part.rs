@@ -38,7 +38,10 @@ impl Part {
     pub(crate) fn includes(self, program: &BrokerProgram) -> bool {
         match program.kind {
             Kind::Troupemq => true,
-            Kind::Rabbitmq | Kind::Nats => matches!(self, Self::Clusters | Self::Defaults),
+            Kind::Rabbitmq | Kind::Nats | Kind::NatsSync => {
+                matches!(self, Self::Clusters | Self::Defaults)
+            }
+            Kind::Rmqtt => self == Self::Clusters,
             Kind::Mosquitto | Kind::Flashmq => self == Self::OneNode,
         }
     }

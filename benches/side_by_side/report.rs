@@ -13,7 +13,7 @@ use troupemq_mqtt::ProtocolVersion;
 use troupemq_telemetry::utc::Utc;
 
 use super::broker::config;
-use super::broker::program::BrokerProgram;
+use super::broker::program::{BrokerProgram, Kind};
 use super::figure::Round;
 use super::guard::{Guard, LIMITS_FILE};
 use super::part::Part;
@@ -98,7 +98,7 @@ impl<'a> Report<'a> {
             head: format!(
                 "Commit {commit}, {now} UTC, {processor}, {cores} cores, Linux {kernel}, load average {load_average} at the start. \
                  Command: `{command}`. Each figure is the median of {} round(s). Where a node fails, it is another \
-                 in each round, and the worst round counts.",
+                 in each round, beginning with the leader, and the worst round counts.",
                 settings.rounds
             ),
             busy,
@@ -255,7 +255,8 @@ impl<'a> Report<'a> {
         section(
             "Summary",
             "CPU time is the sum over the three nodes. Counts are the total of all rounds. The best figure of a row is bold. \
-             The failover time is the longest wait for a PUBACK on the remaining nodes. The time until all are back includes \
+             The failover time is the longest wait for a PUBACK on the remaining nodes, and an independent probe checks it. \
+             The time until all are back includes \
              the devices' own pause of up to 4.5 s and, with a silent machine, their Keep Alive. It is from the rounds in which \
              all came back.",
             table::against_clusters(&self.results, self.programs),
@@ -392,6 +393,7 @@ fn command_line(settings: &Settings, programs: &[BrokerProgram]) -> String {
     };
     let mut command = format!("{quick}{}make bench", variables.concat());
     let peers = programs.iter().filter(|program| program.is_peer());
+    let peers = peers.filter(|peer| peer.kind != Kind::NatsSync);
     let paths: Vec<String> = peers
         .filter_map(|peer| Some(format!("/path/to/{}", peer.path.file_name()?.display())))
         .collect();

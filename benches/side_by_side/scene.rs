@@ -447,6 +447,10 @@ impl Scene {
     pub(crate) fn play(&self, stage: &mut Stage<'_>, number: usize) -> Result<Round, Failure> {
         // The first server has the backend or the only subscriber, and is the one that fails.
         stage.first_node = number - 1;
+        if self.is_failover {
+            // Each round has a new cluster with another leader, so only this makes one of them fail.
+            stage.first_node += stage.leader()?;
+        }
         match self.part {
             Part::Clusters => stage.reset()?,
             // With several shards, the names decide which node leads a subscriber's shard, so both

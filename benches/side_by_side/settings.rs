@@ -1,8 +1,8 @@
 //! The brokers, scenes and size of a run.
 //!
 //! `PEERS="/path/flashmq /path/rabbitmq-server"` names the programs to compare with. An installed
-//! RabbitMQ or NATS is used unless another is named, and mosquitto unless a FlashMQ or mosquitto
-//! is. The other environment variables have the prefix `TROUPEMQ_BENCH`:
+//! RabbitMQ, NATS or rmqtt is used unless another is named, and mosquitto unless a FlashMQ or
+//! mosquitto is. The other environment variables have the prefix `TROUPEMQ_BENCH`:
 //!
 //! - `_QUICK=1`: small numbers
 //! - `_BROKER`: the TroupeMQ program
@@ -11,7 +11,7 @@
 //! - `_GENERATOR`: the program whose `bench` command makes the load, in place of this checkout's
 //! - `_FLUSH_MS`: delay the flushes of every cluster by this much, not only in the `slow-` scenes
 //! - `_MOSQUITTO`: the peer to use without `PEERS`
-//! - `_ONLY=troupemq|mosquitto|flashmq|rabbitmq|nats`: run only one kind of broker
+//! - `_ONLY=troupemq|mosquitto|flashmq|rabbitmq|nats|nats-sync|rmqtt`: run only one kind of broker
 //! - `_PARTS=clusters,defaults,one-node,alone`: the parts to run
 //! - `_SCENES=connect,pairs-1`: the scenes to run (names in `scene.rs`)
 //! - `_MQTT=3|5`: the protocol version, except in the parts `clusters` and `defaults`
@@ -217,7 +217,7 @@ fn kind_named(name: &str) -> Result<Kind, Failure> {
         .find(|kind| kind.name().eq_ignore_ascii_case(name));
     Ok(kind.ok_or_else(|| {
         format!(
-            "TROUPEMQ_BENCH_ONLY is {name:?}; allowed: troupemq, mosquitto, flashmq, rabbitmq, nats"
+            "TROUPEMQ_BENCH_ONLY is {name:?}; allowed: troupemq, mosquitto, flashmq, rabbitmq, nats, nats-sync, rmqtt"
         )
     })?)
 }

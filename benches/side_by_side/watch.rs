@@ -147,6 +147,15 @@ impl<'a> Stage<'a> {
         self.in_server_order(self.subject.pids())
     }
 
+    /// The node whose failure causes an election on the path of a message.
+    pub(crate) fn leader(&self) -> Result<usize, Failure> {
+        match &self.subject {
+            Subject::One(_) => Ok(0),
+            Subject::Three(trio) => Ok(*trio.wait_leaders()?.get(&0).ok_or("there is no shard")?),
+            Subject::Peers(peers) => peers.leader(),
+        }
+    }
+
     fn in_server_order<T>(&self, mut nodes: Vec<T>) -> Vec<T> {
         let first = self.first_node.checked_rem(nodes.len()).unwrap_or(0);
         nodes.rotate_left(first);

@@ -35,6 +35,14 @@ pub(crate) fn summary(kind: Kind, part: Part) -> &'static str {
             "JetStream with file storage, `stream_replicas: 3` and `ack_wait: 5s`. It acknowledges a message after a majority of the nodes has \
              it, but flushes later, so a power failure can lose acknowledged messages"
         }
+        Kind::NatsSync => {
+            "JetStream with file storage, `stream_replicas: 3`, `ack_wait: 5s` and `sync_interval: always`. It acknowledges a \
+             message after a majority of the nodes has flushed it to disk"
+        }
+        Kind::Rmqtt => {
+            "the plugins cluster-raft, retainer, session-storage and message-storage, and queues of up to 1,000,000 messages. \
+             A queue has one copy, so the failure of its node can lose acknowledged messages"
+        }
     }
 }
 

@@ -8,7 +8,7 @@ use std::{env, thread};
 
 use crate::Failure;
 use crate::common::environment::{Program, text};
-use crate::side_by_side::peer_cluster::rabbitmq;
+use crate::side_by_side::peer_cluster::{nats, rabbitmq, rmqtt};
 
 /// Where packages install servers outside the `PATH` of ordinary users.
 const SERVER_DIRECTORIES: [&str; 2] = ["/usr/sbin", "/usr/lib/rabbitmq/bin"];
@@ -21,15 +21,20 @@ pub(crate) enum Kind {
     Flashmq,
     Rabbitmq,
     Nats,
+    /// NATS with `sync_interval: always`.
+    NatsSync,
+    Rmqtt,
 }
 
 impl Kind {
-    pub(crate) const ALL: [Self; 5] = [
+    pub(crate) const ALL: [Self; 7] = [
         Self::Troupemq,
         Self::Mosquitto,
         Self::Flashmq,
         Self::Rabbitmq,
         Self::Nats,
+        Self::NatsSync,
+        Self::Rmqtt,
     ];
 
     pub(crate) fn name(self) -> &'static str {
@@ -39,6 +44,8 @@ impl Kind {
             Self::Flashmq => "FlashMQ",
             Self::Rabbitmq => "RabbitMQ",
             Self::Nats => "NATS",
+            Self::NatsSync => "NATS-sync",
+            Self::Rmqtt => "rmqtt",
         }
     }
 }
@@ -113,7 +120,7 @@ impl BrokerProgram {
         let given = |path: &str| {
             Self::peer(Path::new(path)).map_err(|error| {
                 format!(
-                    "peer {path}: {error}; set PEERS to the paths of flashmq, mosquitto, rabbitmq-server or nats-server"
+                    "peer {path}: {error}; set PEERS to the paths of flashmq, mosquitto, rabbitmq-server, nats-server or rmqttd"
                 )
             })
         };
@@ -134,12 +141,26 @@ impl BrokerProgram {
         for (kind, name) in [
             (Kind::Rabbitmq, rabbitmq::SERVER),
             (Kind::Nats, "nats-server"),
+            (Kind::Rmqtt, rmqtt::SERVER),
         ] {
             if peers.iter().all(|peer| peer.kind != kind) {
                 peers.extend(Self::installed(name));
             }
         }
-        Ok(peers)
+        Ok(peers.into_iter().flat_map(Self::columns).collect())
+    }
+
+    /// A NATS that can flush before it acknowledges runs both with and without that setting.
+    fn columns(self) -> Vec<Self> {
+        let Some(version) = self.label.strip_prefix("NATS ") else {
+            return vec![self];
+        };
+        if !nats::has_sync_interval(version) {
+            eprintln!("NATS-sync is skipped: {} has no sync_interval", self.label);
+            return vec![self];
+        }
+        let synced = Self::new(Kind::NatsSync, version, self.path.clone());
+        vec![self, synced]
     }
 
     /// The first usable program of that name. If there is none, it prints why.
@@ -169,6 +190,16 @@ impl BrokerProgram {
         // RabbitMQ's script has no help: it starts a server with any argument.
         if path.ends_with(rabbitmq::SERVER) || path.canonicalize()?.ends_with(rabbitmq::SERVER) {
             return Ok(Self::new(Kind::Rabbitmq, &rabbitmq::version(&path)?, path));
+        }
+        // rmqtt's help does not begin with its name.
+        if path.ends_with(rmqtt::SERVER) {
+            let line = first_line(&path, "--version")?;
+            let version = line
+                .strip_prefix("rmqtt/")
+                .and_then(|rest| rest.split(['-', ' ']).next());
+            let version = version
+                .ok_or_else(|| format!("no version in {line:?}, the output of --version"))?;
+            return Ok(Self::new(Kind::Rmqtt, version, path));
         }
         let help = first_line(&path, "-h")?;
         if let Some(version) = help.strip_prefix("mosquitto version ") {

@@ -1,15 +1,18 @@
-//! Runs three nodes of RabbitMQ or NATS on free loopback ports, and kills them on drop.
+//! Runs three nodes of RabbitMQ, NATS or rmqtt on free loopback ports, and kills them on drop.
 
+pub(crate) mod nats;
 pub(crate) mod rabbitmq;
+pub(crate) mod rmqtt;
 
 use std::fs::{self, File};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
+use std::thread;
 use std::time::Duration;
 
 use tempfile::TempDir;
-use troupemq_load::{TargetPlan, TlsPlan};
+use troupemq_load::TargetPlan;
 
 use self::rabbitmq::Epmd;
 use super::broker::program::{BrokerProgram, Kind};
@@ -18,8 +21,8 @@ use super::logins::{self, Login};
 use crate::common::environment::{bench_directory, keeps_directories};
 use crate::common::nodes::free_addresses;
 use crate::common::process::Process;
-use crate::common::slow_flush::{self, SlowFlush};
-use crate::common::{Failure, keystore, nats};
+use crate::common::slow_flush::SlowFlush;
+use crate::common::{Failure, keystore};
 
 const NODES: usize = 3;
 const READY_WITHIN: Duration = Duration::from_secs(90);
@@ -28,6 +31,10 @@ const READY_WITHIN: Duration = Duration::from_secs(90);
 /// another.
 pub(crate) struct PeerCluster {
     pub mqtt: Vec<SocketAddr>,
+    kind: Kind,
+    native: Vec<SocketAddr>,
+    /// The TLS settings and the login with which a client gets in.
+    client: TargetPlan,
     pub nodes: Vec<Process>,
     epmd: Option<Epmd>,
     directory: TempDir,
@@ -40,6 +47,8 @@ struct NodePlan<'a> {
     mqtt: SocketAddr,
     /// The address on which each node accepts the others.
     cluster: &'a [SocketAddr],
+    /// The address of each node for the NATS protocol, or for rmqtt's gRPC.
+    native: &'a [SocketAddr],
     slow_flush: Option<&'a SlowFlush>,
     security: Option<&'a Security>,
 }
@@ -63,19 +72,7 @@ impl Security {
 
     /// It logs in as the last user, because RabbitMQ imports the users while it starts.
     fn client(&self) -> TargetPlan {
-        let login = self.logins.last();
-        TargetPlan {
-            tls: Some(TlsPlan {
-                ca_file: None,
-                insecure: true,
-                identity: None,
-                server_name: None,
-                resume: false,
-            }),
-            username: login.map(|login| login.name.clone()),
-            password: login.map(|login| login.password.clone()),
-            ..TargetPlan::default()
-        }
+        logins::client(self.logins.last())
     }
 }
 
@@ -94,15 +91,21 @@ impl PeerCluster {
             .then(|| Epmd::start(&program.path))
             .transpose()?;
         let mut mqtt = free_addresses(3 * NODES)?;
-        let nats_clients = mqtt.split_off(2 * NODES);
+        let native = mqtt.split_off(2 * NODES);
         let cluster = mqtt.split_off(NODES);
         let mut peers = Self {
             mqtt,
+            kind: program.kind,
+            native,
+            client: security.map(Security::client).unwrap_or_default(),
             nodes: Vec::new(),
             epmd,
             directory,
         };
-        for (index, nats_client) in nats_clients.into_iter().enumerate() {
+        for index in 0..NODES {
+            if program.kind == Kind::Rmqtt && index > 0 {
+                thread::sleep(rmqtt::START_INTERVAL);
+            }
             let home = peers.home(index);
             fs::create_dir(&home)?;
             let plan = NodePlan {
@@ -110,12 +113,14 @@ impl PeerCluster {
                 home: &home,
                 mqtt: peers.mqtt[index],
                 cluster: &cluster,
+                native: &peers.native,
                 slow_flush,
                 security,
             };
             let mut command = match &peers.epmd {
                 Some(epmd) => rabbitmq::configure(&program.path, &plan, epmd)?,
-                None => configure_nats(&program.path, &plan, nats_client)?,
+                None if program.kind == Kind::Rmqtt => rmqtt::configure(&program.path, &plan)?,
+                None => nats::configure(program, &plan)?,
             };
             let log = File::create(home.join(LOG))?;
             command
@@ -128,16 +133,29 @@ impl PeerCluster {
             )?);
         }
         for (index, node) in peers.nodes.iter().enumerate() {
-            let client = security.map(Security::client).unwrap_or_default();
             wait_until_ready(
                 node,
                 peers.mqtt[index],
-                client,
+                peers.client.clone(),
                 &peers.home(index),
                 READY_WITHIN,
             )?;
         }
+        if program.kind == Kind::Rmqtt {
+            rmqtt::wait_for_cluster(&peers.mqtt, peers.client.clone())?;
+        }
         Ok(peers)
+    }
+
+    /// The node whose failure causes an election on the path of a message.
+    pub(crate) fn leader(&self) -> Result<usize, Failure> {
+        match self.kind {
+            Kind::Nats | Kind::NatsSync => nats::leader(self.native[0], &self.client),
+            Kind::Rmqtt => Ok(rmqtt::LEADER),
+            // A quorum queue's first leader is the node of its subscriber, so that of the backend
+            // fails in every round.
+            _ => Ok(0),
+        }
     }
 
     /// Copies the nodes' logs to a directory that outlives the cluster, and returns it.
@@ -156,43 +174,4 @@ impl PeerCluster {
     fn home(&self, index: usize) -> PathBuf {
         self.directory.path().join(format!("node{index}"))
     }
-}
-
-/// Writes a node's configuration, and returns the command that starts it. With the default
-/// `ack_wait`, a delivery that a killed node took with it would be repeated only after 30 s.
-fn configure_nats(
-    program: &Path,
-    plan: &NodePlan<'_>,
-    client: SocketAddr,
-) -> Result<Command, Failure> {
-    let server = nats::config(plan.index, client, plan.cluster, &plan.home.join("data"));
-    let (users, tls) = plan.security.map(nats_security).unwrap_or_default();
-    let file = plan.home.join("nats.conf");
-    fs::write(
-        &file,
-        format!(
-            "{server}{users}mqtt {{ {tls}listen: {}, stream_replicas: {NODES}, ack_wait: \"5s\" }}\n",
-            plan.mqtt
-        ),
-    )?;
-    let mut command = slow_flush::command(program, plan.slow_flush);
-    command.arg("-c").arg(file);
-    Ok(command)
-}
-
-/// The section of the users, and the listener's setting for TLS. Both allow a handshake as much time
-/// as the clients do.
-fn nats_security(
-    Security {
-        keystore, logins, ..
-    }: &Security,
-) -> (String, String) {
-    let user = |Login { name, password }: &Login| {
-        format!("{{ user: {name:?}, password: {password:?} }}\n")
-    };
-    let users: String = logins.iter().map(user).collect();
-    (
-        format!("authorization {{ timeout: 20, users: [\n{users}] }}\n"),
-        format!("tls {{ cert_file: {keystore:?}, key_file: {keystore:?}, timeout: 20 }}, "),
-    )
 }
