@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use actix_rt::time::{Instant, sleep, timeout};
+use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
 use super::{Broker, POLL};
@@ -25,7 +26,8 @@ const DISCONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 const EVENT_LOG_TIMEOUT: Duration = Duration::from_millis(500);
 /// Time allowed for storing the commands of closed connections.
 const PENDING_TIMEOUT: Duration = Duration::from_secs(1);
-
+/// Time allowed for storing the drops of the stop in its failover.
+const DROPS_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time allowed for the tasks of services to end.
 const SERVICES_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -83,6 +85,7 @@ impl Broker {
             }
         };
         let reserve = RESERVE.min(self.shutdown.timeout / 3);
+        let dropped_before = self.node.metrics.drop_total();
         self.health.set_draining();
         crate::addon::cluster_events::announce_stop(&self.cluster);
         self.cluster.begin_stop();
@@ -119,6 +122,9 @@ impl Broker {
             .await;
         }
         begins(3);
+        let left = until.saturating_duration_since(Instant::now());
+        let storing = self.store_drops(dropped_before, fast);
+        _ = timeout(DROPS_TIMEOUT.min(left / 4), storing).await;
         self.services
             .finish_stop(SERVICES_TIMEOUT.min(reserve))
             .await;
@@ -156,6 +162,28 @@ impl Broker {
         let storage = std::sync::Arc::clone(&self.storage);
         if let Err(error) = actix_rt::task::spawn_blocking(move || storage.close()).await {
             tracing::warn!(%error, "the storage was not closed cleanly");
+        }
+    }
+
+    /// Waits until the queues of the closed connections have reported the messages that they held,
+    /// and the record of this failover has them.
+    async fn store_drops(&self, dropped_before: u64, fast: &CancellationToken) {
+        for arbiter in &self.arbiters {
+            // A queue stops in the pass after its client.
+            let (passed, has_passed) = oneshot::channel();
+            arbiter.spawn(async move {
+                tokio::task::yield_now().await;
+                _ = passed.send(());
+            });
+            _ = has_passed.await;
+        }
+        let dropped = self.node.metrics.drop_total();
+        let events = self.services.client().cluster_events();
+        while dropped > dropped_before.max(events.stored_drops())
+            && self.cluster.reaches_majority()
+            && !fast.is_cancelled()
+        {
+            sleep(POLL).await;
         }
     }
 

@@ -160,7 +160,9 @@ impl From<&Failover> for Summary {
 
 impl Summary {
     fn sentence(&self) -> String {
-        let clients = if self.clients_cut_off == 0 {
+        let clients = if self.clients_cut_off == 0 && self.sessions_ended > 0 {
+            "No client is expected back".to_owned()
+        } else if self.clients_cut_off == 0 {
             "No client was cut off".to_owned()
         } else {
             format!(

@@ -14,7 +14,7 @@ mod store;
 mod task;
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use bytestring::ByteString;
@@ -48,6 +48,7 @@ pub struct ClusterEvents {
     cached: Mutex<(u64, Arc<Record>)>,
     previous_run: OnceLock<PreviousRun>,
     is_watched: AtomicBool,
+    stored_drops: AtomicU64,
     /// The events of a node's clients may be rendered after it has left.
     names: RwLock<VecDeque<(NodeId, ByteString)>>,
 }
@@ -103,6 +104,11 @@ impl ClusterEvents {
             }
         }
         clients
+    }
+
+    /// The last `Metrics::drop_total` that this node's notice has covered during its own failover.
+    pub fn stored_drops(&self) -> u64 {
+        self.stored_drops.load(Ordering::Relaxed)
     }
 
     /// Polls the cluster at the resolution of the console's timeline.

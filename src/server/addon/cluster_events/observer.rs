@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 use super::record::{Cause, Clients, Failover, Gap, LeaderChange};
 use crate::cluster::{GroupStatus, MemberStatus};
 use crate::replica::{Incarnation, NodeId};
+use crate::telemetry::metrics::DropCounts;
 
 /// An effect may be seen this long before its cause, because the two arrive on different paths.
 pub const EARLY_MS: u64 = 250;
@@ -38,7 +39,7 @@ pub(super) struct View {
     pub groups: Vec<GroupStatus>,
     pub has_majority: bool,
     /// The messages that this process has dropped.
-    pub dropped: u64,
+    pub dropped: DropCounts,
 }
 
 impl View {
@@ -95,8 +96,8 @@ pub(super) struct Observer {
     leaders: BTreeMap<String, NodeId>,
     elections: VecDeque<Election>,
     /// When `View::dropped` rose, and from which value.
-    drops: VecDeque<(u64, u64)>,
-    dropped: u64,
+    drops: VecDeque<(u64, DropCounts)>,
+    dropped: DropCounts,
     gap: Gap,
     has_majority: bool,
     /// The monotonic time of the last view.
@@ -124,8 +125,8 @@ impl Observer {
             }
         }
         if view.dropped != self.dropped {
-            push_bounded(&mut self.drops, (view.now_ms, self.dropped));
-            self.dropped = view.dropped;
+            let before = std::mem::replace(&mut self.dropped, view.dropped.clone());
+            push_bounded(&mut self.drops, (view.now_ms, before));
         }
     }
 
@@ -262,9 +263,9 @@ impl Observer {
     }
 
     /// The value of `View::dropped` just before a time.
-    pub(super) fn dropped_before(&self, at_ms: u64) -> u64 {
+    pub(super) fn dropped_before(&self, at_ms: u64) -> DropCounts {
         let first = self.drops.iter().find(|(ms, _)| ms + EARLY_MS >= at_ms);
-        first.map_or(self.dropped, |(_, before)| *before)
+        first.map_or(&self.dropped, |(_, before)| before).clone()
     }
 
     pub(super) fn gap(&self) -> Gap {

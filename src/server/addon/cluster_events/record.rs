@@ -13,6 +13,11 @@ use crate::replica::{CutOff, Incarnation, NodeId};
 pub(crate) const FAILOVERS_MAX: u64 = 100;
 /// A connection may seem to end this long before its failover starts, because two nodes date them.
 const CUT_OFF_EARLY_MS: u64 = 1_500;
+/// The reason of the drops that a release without `drop_reasons` has counted.
+const UNKNOWN_REASON: &str = "Unknown";
+
+/// Numbers of messages by the text of their reason.
+pub(super) type Reasons = BTreeMap<String, u64>;
 
 /// Everything that has been reported.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -82,6 +87,9 @@ pub struct Failover {
     pub clients: Clients,
     /// The messages that each node dropped between the start and the end.
     pub dropped: BTreeMap<NodeId, u64>,
+    /// The same by reason.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub drop_reasons: BTreeMap<NodeId, Reasons>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -94,6 +102,7 @@ pub struct LeaderChange {
 /// The sum of a failover's cut-offs.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Clients {
+    /// Without those that cannot return. See `CutOff::clients`.
     pub cut_off: u64,
     pub sessions_ended: u64,
     pub back: u64,
@@ -115,6 +124,9 @@ pub(super) struct Notice {
     pub gap: Gap,
     /// The messages that the node has dropped during each failover that has not ended.
     pub dropped: BTreeMap<u64, u64>,
+    /// The same by reason.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub drop_reasons: BTreeMap<u64, Reasons>,
 }
 
 /// The last period in which a node did not run or reached no majority.
@@ -163,9 +175,27 @@ impl Failover {
     pub fn messages_dropped(&self) -> u64 {
         self.dropped.values().sum()
     }
+
+    /// Its counts add up to [`Self::messages_dropped`].
+    pub fn dropped_by_reason(&self) -> BTreeMap<String, u64> {
+        let mut all = Reasons::new();
+        for (reason, count) in self.drop_reasons.values().flatten() {
+            *all.entry(reason.clone()).or_default() += count;
+        }
+        let unknown = self.messages_dropped().saturating_sub(all.values().sum());
+        all.extend((unknown > 0).then(|| (UNKNOWN_REASON.to_owned(), unknown)));
+        all
+    }
 }
 
 impl Clients {
+    /// Whether these counts are of a later state. A replica may be behind the one that the previous
+    /// reporter read.
+    pub(super) fn is_after(&self, other: &Self) -> bool {
+        let [own, other] = [self, other].map(|it| [it.cut_off, it.back, it.sessions_ended]);
+        own != other && own.iter().zip(&other).all(|(own, other)| own >= other)
+    }
+
     pub(super) fn of(cut_offs: &[CutOff], name_of: impl Fn(NodeId) -> String) -> Self {
         let mut sum = Self {
             first_cut_off_ms: cut_offs.iter().map(|it| it.first_ms).min(),

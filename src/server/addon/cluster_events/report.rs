@@ -400,13 +400,7 @@ impl Report<'_> {
         let Some(failover) = self.record.failovers.get_mut(&id) else {
             return;
         };
-        // A replica may be behind the one that the previous reporter read.
-        let Clients { cut_off, back, .. } = failover.clients;
-        if let Some(clients) = clients
-            && clients.cut_off >= cut_off
-            && clients.back >= back
-            && (clients.cut_off, clients.back) != (cut_off, back)
-        {
+        if let Some(clients) = clients.filter(|it| it.is_after(&failover.clients)) {
             failover.clients = clients;
         }
         if has_elections {
@@ -479,6 +473,9 @@ fn try_end(failover: &mut Failover, facts: Facts<'_>) -> bool {
     for (node, notice) in facts.notices {
         if let Some(count) = notice.dropped.get(&failover.id).filter(|it| **it > 0) {
             failover.dropped.insert(*node, *count);
+        }
+        if let Some(reasons) = notice.drop_reasons.get(&failover.id) {
+            failover.drop_reasons.insert(*node, reasons.clone());
         }
     }
     let is_empty = || {

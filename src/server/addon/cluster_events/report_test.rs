@@ -147,6 +147,34 @@ fn a_failover_with_a_missing_client_ends_after_a_minute_even_under_a_new_reporte
 }
 
 #[test]
+fn each_drop_has_a_reason_even_if_an_older_release_counted_it() {
+    let mut trio = Trio::after_a_crash();
+    let text = r#"{"incarnation":100000,"draining_since_ms":null,"gap":{"from_ms":null,
+        "to_ms":100000},"dropped":{"1":7},"drop_reasons":{"1":{"Gone":2,"Lost":5}}}"#;
+    *trio.notice(1) = same_again(text);
+    trio.pass(100);
+    let failover = &trio.record.failovers[&1];
+    let stored = serde_json::to_string(failover).unwrap();
+    assert!(stored.ends_with(r#""drop_reasons":{"1":{"Gone":2,"Lost":5}}}"#));
+    let expected = [("Gone", 2), ("Lost", 5), ("Unknown", 12)];
+    assert_eq!(
+        failover.dropped_by_reason(),
+        BTreeMap::from(expected.map(|(reason, count)| (reason.to_owned(), count)))
+    );
+}
+
+#[test]
+fn a_failover_counts_the_sessions_of_clients_that_cannot_return_and_awaits_none_of_them() {
+    let mut trio = Trio::after_a_crash();
+    trio.cut_offs[0].returned_to = [(2, 3)].into();
+    trio.pass(100);
+    trio.cut_offs[0].sessions_ended = 6;
+    assert_eq!(trio.pass(1_500), ["FAILOVER_ENDED n3 0"]);
+    let sentence = trio.last.take().unwrap().sentence();
+    assert!(sentence.ends_with("6 clients had no persistent session."));
+}
+
+#[test]
 fn a_drain_a_stop_a_removal_and_a_join_are_told_apart() {
     let mut trio = Trio::new();
     trio.notice(2).draining_since_ms = Some(100_100);

@@ -11,14 +11,14 @@ use super::ClusterEvents;
 use super::event::{Event, Kind};
 use super::observer::View;
 use super::pacer::Pacer;
-use super::record::{Gap, Notice, Record, Stop};
+use super::record::{Gap, Notice, Reasons, Record, Stop};
 use super::report::{self, Facts};
 use super::store::{self, HEAD, SHARD, Write};
 use crate::actor::mailbox::clock;
 use crate::cluster::Cluster;
 use crate::internal_client::InternalClient;
 use crate::replica::{Incarnation, Outcome};
-use crate::telemetry::{AddonCounter, Metrics};
+use crate::telemetry::metrics::DropCounts;
 
 /// The resolution of the timeline during a failover, if there is a console.
 const OBSERVE_EVERY_MS: u64 = 50;
@@ -45,12 +45,13 @@ pub async fn run(client: InternalClient, is_published: bool, message_expiry_s: O
     };
     let mut pacer = Pacer::default();
     loop {
-        let dropped = dropped(&client.node().metrics);
+        let metrics = &client.node().metrics;
         let now_ms = clock::now().mono_ms;
         if cluster.has_been_ready()
-            && (pacer.is_due(cluster, dropped, now_ms) || !task.shared.observer.lock().skip(now_ms))
+            && (pacer.is_due(cluster, metrics.drop_total(), now_ms)
+                || !task.shared.observer.lock().skip(now_ms))
         {
-            let view = view(cluster, dropped);
+            let view = view(cluster, metrics.drop_counts());
             task.step(&view);
             pacer.viewed(&view, &task.shared.record(cluster), task.is_behind);
         }
@@ -65,12 +66,7 @@ pub async fn run(client: InternalClient, is_published: bool, message_expiry_s: O
     }
 }
 
-fn dropped(metrics: &Metrics) -> u64 {
-    let removed = metrics.removed_in_bulk.load(Ordering::Relaxed);
-    (metrics.addon_count(AddonCounter::Dropped) + removed).unsigned_abs()
-}
-
-fn view(cluster: &Cluster, dropped: u64) -> View {
+fn view(cluster: &Cluster, dropped: DropCounts) -> View {
     let own = cluster.node();
     let members = cluster.members();
     let silent = members
@@ -111,9 +107,25 @@ struct Task<'a> {
 
 struct DropCount {
     /// `View::dropped` at the start of the failover.
-    at_start: u64,
+    at_start: DropCounts,
     /// What this node's earlier processes have counted.
     inherited: u64,
+    inherited_reasons: Reasons,
+}
+
+impl DropCount {
+    /// The total and the counts by reason, at this value of `View::dropped`.
+    fn at(&self, dropped: &DropCounts) -> (u64, Reasons) {
+        let (mut total, mut reasons) = (self.inherited, self.inherited_reasons.clone());
+        for (reason, count) in dropped {
+            let own = count.saturating_sub(self.at_start.get(reason).copied().unwrap_or(0));
+            if own > 0 {
+                total += own;
+                *reasons.entry((*reason).to_owned()).or_default() += own;
+            }
+        }
+        (total, reasons)
+    }
 }
 
 impl Task<'_> {
@@ -150,7 +162,7 @@ impl Task<'_> {
         let gap = self.shared.observer.lock().gap();
         let previous = self.shared.previous_run.get();
         let previous_ms = previous.map(|it| it.ended_ms.saturating_add_signed(view.skew_ms));
-        let notice = Notice {
+        let mut notice = Notice {
             incarnation: self.cluster.incarnation(),
             draining_since_ms: self.draining_since_ms,
             gap: if gap.to_ms == stored.gap.to_ms {
@@ -161,9 +173,16 @@ impl Task<'_> {
                     ..gap
                 }
             },
-            dropped: self.count_drops(view, record, &stored),
+            // Removing the last count is not worth a write.
+            ..stored.clone()
         };
+        self.count_drops(view, record, &mut notice);
         if notice == stored {
+            let mut failovers = record.failovers.values();
+            if failovers.any(|it| it.node == view.own && it.ended_ms.is_none()) {
+                let total = view.dropped.values().sum();
+                self.shared.stored_drops.store(total, Ordering::Relaxed);
+            }
             return Ok(());
         }
         let mut write = Write::default();
@@ -185,29 +204,28 @@ impl Task<'_> {
         Ok(())
     }
 
-    fn count_drops(&mut self, view: &View, record: &Record, stored: &Notice) -> BTreeMap<u64, u64> {
-        let mut counts = BTreeMap::new();
+    /// Replaces the stored counts in `notice`, if a failover has not ended.
+    fn count_drops(&mut self, view: &View, record: &Record, notice: &mut Notice) {
+        let (mut totals, mut by_reason) = (BTreeMap::new(), BTreeMap::new());
         for failover in record.failovers.values().filter(|it| it.ended_ms.is_none()) {
-            let count = self
-                .drop_counts
-                .entry(failover.id)
-                .or_insert_with(|| DropCount {
-                    at_start: self
-                        .shared
-                        .observer
-                        .lock()
-                        .dropped_before(failover.started_ms),
-                    inherited: stored.dropped.get(&failover.id).copied().unwrap_or(0),
-                });
-            let own = view.dropped.saturating_sub(count.at_start);
-            counts.insert(failover.id, count.inherited + own);
+            let id = failover.id;
+            let count = self.drop_counts.entry(id).or_insert_with(|| DropCount {
+                at_start: self
+                    .shared
+                    .observer
+                    .lock()
+                    .dropped_before(failover.started_ms),
+                inherited: notice.dropped.get(&id).copied().unwrap_or(0),
+                inherited_reasons: notice.drop_reasons.get(&id).cloned().unwrap_or_default(),
+            });
+            let (total, reasons) = count.at(&view.dropped);
+            totals.insert(id, total);
+            by_reason.extend((!reasons.is_empty()).then_some((id, reasons)));
         }
-        self.drop_counts.retain(|id, _| counts.contains_key(id));
-        // Removing the last count is not worth a write.
-        if counts.is_empty() {
-            stored.dropped.clone()
-        } else {
-            counts
+        self.drop_counts.retain(|id, _| totals.contains_key(id));
+        if !totals.is_empty() {
+            notice.dropped = totals;
+            notice.drop_reasons = by_reason;
         }
     }
 
