@@ -3,6 +3,7 @@
 mod admin_socket;
 mod cluster_local;
 mod command_line;
+mod incident;
 mod init;
 mod lab;
 pub(crate) mod load;

@@ -19,7 +19,6 @@ use parking_lot::{Condvar, Mutex};
 use prometheus::IntCounter;
 
 use super::RateLimited;
-use crate::signal::refused_delivery;
 use crate::signal::shortage::Shortage;
 use crate::signal::{DropReason, Dropped};
 pub use files::Files;
@@ -149,8 +148,8 @@ impl EventLog {
             qos: dropped.qos as u8,
             reason: dropped.reason,
         };
-        let refused = dropped.is_refused().then_some(refused_delivery::TEXT);
-        match dropped.shortage().map(Shortage::text).or(refused) {
+        let named = (dropped.is_refused() || dropped.is_node_lost()).then(|| dropped.reason_text());
+        match dropped.shortage().map(Shortage::text).or(named) {
             Some(cause) if cause != dropped.reason.text() => {
                 self.push_within_limit(&event, |out, now_ms, is_secret| {
                     line::write_drop(out, now_ms, is_secret, dropped, cause)

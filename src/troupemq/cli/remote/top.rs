@@ -180,10 +180,46 @@ fn frame(url: &str, overview: &Overview, failovers: &[TimelineEntry]) -> String 
         ">MISSING",
         ">DROPPED",
     ];
+    let notes: String = failovers
+        .iter()
+        .flat_map(failover_notes)
+        .map(|note| visible(&note) + "\n")
+        .collect();
     format!(
-        "{head}\n\n{nodes}\n\n{}\n",
+        "{head}\n\n{nodes}\n\n{}\n{notes}",
         table(titles, failovers.iter().map(failover_row), "no failovers")
     )
+}
+
+/// The lines below the table that explain the losses of a failover.
+fn failover_notes(entry: &TimelineEntry) -> impl Iterator<Item = String> {
+    let reasons = entry.dropped_by_reason.iter();
+    let reasons: Vec<String> = reasons
+        .map(|(reason, count)| format!("{count} {reason}"))
+        .collect();
+    let dropped = (!reasons.is_empty()).then(|| format!("dropped {}", reasons.join(", ")));
+    let ended = entry
+        .sessions_ended
+        .filter(|count| *count > 0)
+        .map(|count| {
+            let sessions = if count == 1 { "session" } else { "sessions" };
+            format!(
+                "{count} clean {sessions} ended; DROPPED omits what such clients missed while away"
+            )
+        });
+    let missing = entry
+        .id
+        .filter(|_| entry.clients_missing > Some(0))
+        .map(|id| format!("`troupemq client missing --failover {id}` lists the missing clients"));
+    let name = format!(
+        "{} {}",
+        time(entry.failover.started_at),
+        entry.failover.node
+    );
+    [dropped, ended, missing]
+        .into_iter()
+        .flatten()
+        .map(move |note| format!("{name}: {note}"))
 }
 
 /// The lines above the tables: health, warnings and totals.

@@ -66,6 +66,30 @@ fn the_clients_of_a_lost_node_are_missing_until_they_return_or_a_day_has_passed(
 }
 
 #[test]
+fn a_clean_session_with_an_assigned_id_is_not_awaited_from_cluster_version_12() {
+    let all = ["assigned", "assigned-persistent", "own"];
+    for (version, awaited) in [(11, &all[..]), (12, &all[1..])] {
+        let mut bench = with_clients(version, &[]);
+        for (number, client, is_assigned, expiry_s) in [
+            (1, all[0], true, 0),
+            (2, all[1], true, 60),
+            (3, all[2], false, 0),
+        ] {
+            let mut command = connect(client, on(1, 1, number));
+            command.session_expiry_interval_s = expiry_s;
+            std::sync::Arc::make_mut(&mut command.facts).client_id_assigned = is_assigned;
+            bench.connect(command);
+        }
+        bench.state = bench.reloaded();
+        bench.run(NODE_DOWN);
+        assert_eq!(bench.state.missing_clients(0, "", 9), awaited);
+        assert_eq!(counts(&bench), [(awaited.len() as u64, 0, awaited.len())]);
+        let (_, cut_off, _) = bench.state.cut_offs().next().unwrap();
+        assert_eq!(cut_off.sessions_ended, 2);
+    }
+}
+
+#[test]
 fn a_single_shard_tracks_as_many_lost_clients_as_three_from_cluster_version_11() {
     // The ids take more than the limit of one shard in three.
     let clients: Vec<String> = (0..600).map(|number| format!("{number:60000}")).collect();
