@@ -4,8 +4,10 @@
 //! comes first, so that a cursor keeps it when it cuts a long id.
 
 use std::cmp::Ordering;
+use std::collections::BTreeMap;
 
 use bytestring::ByteString;
+use parking_lot::Mutex;
 use troupemq_core::replica::command::SubscriptionRecord;
 use troupemq_core::replica::{Command, ConnectionRef, Outcome, State, footprint};
 use troupemq_core::routing::filter_weight;
@@ -40,7 +42,8 @@ impl Admin {
                 .collect()
         };
         let after = cursor.map(|cursor| cursor.key(candidates)).transpose()?;
-        let read = |state: &State, after: Option<&str>| chunk(state, after, search);
+        let bookmarks = Bookmarks::default();
+        let read = |state: &State, after: Option<&str>| chunk(state, after, search, &bookmarks);
         let sized = |item: ClientSubscription| {
             let bytes = item.client_id.len() + item.subscription.topic_filter.len();
             (item, bytes)
@@ -263,33 +266,58 @@ fn order(one: &str, other: &str) -> Ordering {
     parts(one).cmp(&parts(other))
 }
 
+/// For each session in which a chunk has ended, the position and filter of its last subscription.
+/// A session's subscriptions are ordered by filter, so finding a position takes a step for each.
+#[derive(Default)]
+struct Bookmarks(Mutex<BTreeMap<ByteString, (usize, SubscriptionFilter)>>);
+
+impl Bookmarks {
+    /// The last filter of an earlier chunk, if that ended at this position.
+    fn filter_at(&self, client: &str, position: usize) -> Option<SubscriptionFilter> {
+        let all = self.0.lock();
+        let (at, filter) = all.get(client)?;
+        (*at == position).then(|| filter.clone())
+    }
+}
+
 /// A session without subscriptions counts as one item, so that the lock is never held for long.
-fn chunk(state: &State, after: Option<&str>, search: Option<&str>) -> Chunk<ClientSubscription> {
+fn chunk(
+    state: &State,
+    after: Option<&str>,
+    search: Option<&str>,
+    bookmarks: &Bookmarks,
+) -> Chunk<ClientSubscription> {
     let after = after.map(parts);
     let begun = after.and_then(|(client, position)| {
-        Some((state.stored_session(client)?, position.saturating_add(1)))
+        let session = state.stored_session(client)?;
+        let last_filter = bookmarks.filter_at(client, position);
+        Some((session, position.checked_add(1)?, last_filter))
     });
     let later = state
         .stored_sessions_after(after.map(|(client, _)| client))
-        .map(|session| (session, 0));
+        .map(|session| (session, 0, None));
+    let lowest = SubscriptionFilter {
+        share: None,
+        filter: ByteString::new(),
+    };
     let mut found = Vec::new();
     let mut left = CHUNK_MAX;
-    for (session, skipped) in begun.into_iter().chain(later) {
-        let records = session
-            .subscriptions
-            .values()
-            .enumerate()
-            .skip(skipped)
-            .take(if is_internal(&session.client) {
-                0
-            } else {
-                left
-            });
+    for (session, first_position, last_filter) in begun.into_iter().chain(later) {
+        let (from, skipped) = match &last_filter {
+            Some(last) => (last, usize::from(session.subscriptions.contains_key(last))),
+            None => (&lowest, first_position),
+        };
+        let records = session.subscriptions.starting_at(from).skip(skipped);
+        let count_max = if is_internal(&session.client) {
+            0
+        } else {
+            left
+        };
         let mut seen = 0;
-        let mut last = usize::MAX;
-        for (position, record) in records {
+        let mut last = None;
+        for (record, position) in records.take(count_max).zip(first_position..) {
             seen += 1;
-            last = position;
+            last = Some((position, &record.filter));
             if search.is_none_or(|search| is_wanted(&record.filter, search)) {
                 let item = ClientSubscription {
                     client_id: session.client.to_string(),
@@ -305,9 +333,14 @@ fn chunk(state: &State, after: Option<&str>, search: Option<&str>) -> Chunk<Clie
         }
         left -= seen.max(1);
         if left == 0 {
+            if let Some((position, filter)) = last {
+                let bookmark = (position, filter.clone());
+                bookmarks.0.lock().insert(session.client.clone(), bookmark);
+            }
+            let position = last.map_or(usize::MAX, |(position, _)| position);
             return Chunk {
                 found,
-                through: Some(key(&session.client, last)),
+                through: Some(key(&session.client, position)),
             };
         }
     }
@@ -323,3 +356,7 @@ fn is_wanted(subscription: &SubscriptionFilter, search: &str) -> bool {
     }
     topic_filter::overlap(search, &subscription.filter)
 }
+
+#[cfg(test)]
+#[path = "subscriptions_test.rs"]
+mod tests;

@@ -66,7 +66,7 @@ impl SubscriptionSet {
     }
 
     /// The subscriptions whose filters do not precede `first`.
-    pub(super) fn starting_at<'a>(
+    pub fn starting_at<'a>(
         &'a self,
         first: &SubscriptionFilter,
     ) -> impl Iterator<Item = &'a SubscriptionRecord> + Clone + use<'a> {
