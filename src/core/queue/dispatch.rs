@@ -95,9 +95,8 @@ struct MemberState {
     is_indexed: bool,
 }
 
-/// Orders members by fewest entries in flight, then by longest wait. The last field is the index in
-/// `members`.
-type Rank = (u32, u64, usize);
+/// Orders members by fewest entries in flight, then by longest wait.
+type Rank = (u32, u64, MemberKey);
 
 /// A member's limit grows by one after it has finished this many times its limit.
 const GROW_AFTER_WINDOWS: u32 = 16;
@@ -110,34 +109,49 @@ impl Dispatcher {
         Self::default()
     }
 
-    /// Replaces the connected members and their send windows. Returns the entries of departed
-    /// members, which are dispatched again before new ones. A member with a window of 0 keeps its
-    /// entries and gets no more.
-    pub fn set_members(&mut self, members: &[(MemberKey, u32)]) -> Vec<u64> {
-        let now: BTreeMap<MemberKey, u32> = members.iter().copied().collect();
-        let mut before: BTreeMap<_, _> = self
-            .members
-            .edit(std::mem::take)
-            .into_iter()
-            .map(|member| (member.key, member))
-            .collect();
-        let kept = now.iter().map(|(key, window)| {
-            let mut member = before.remove(key).unwrap_or(MemberState {
-                key: *key,
-                ..MemberState::default()
-            });
-            if member.window != *window {
-                member.window = *window;
-                member.limit = *window;
+    /// Replaces the connected members and their send windows.
+    #[cfg(test)]
+    pub(crate) fn set_members(&mut self, members: &[(MemberKey, u32)]) -> Vec<u64> {
+        let gone = self.members.iter().map(|member| (member.key, None));
+        let listed = members.iter().map(|(key, window)| (*key, Some(*window)));
+        let mut changes = BTreeMap::from_iter(gone);
+        changes.extend(listed);
+        self.change_members(&changes)
+    }
+
+    /// Adds members or sets their send windows, and removes those with `None`. Returns the entries
+    /// of departed members, which are dispatched again before new ones. A member with a window of 0
+    /// keeps its entries and gets no more.
+    pub fn change_members(&mut self, changes: &BTreeMap<MemberKey, Option<u32>>) -> Vec<u64> {
+        let mut joined = Vec::new();
+        let mut gone = Vec::new();
+        let mut has_left_entries = false;
+        for (&key, &window) in changes {
+            match (self.member_mut(key), window) {
+                (Some(member), Some(window)) if member.window != window => {
+                    member.window = window;
+                    member.limit = window;
+                }
+                (Some(member), None) => {
+                    has_left_entries |= member.held > 0;
+                    gone.push(key);
+                }
+                (None, Some(window)) => joined.push(MemberState {
+                    key,
+                    window,
+                    limit: window,
+                    ..MemberState::default()
+                }),
+                (Some(_), Some(_)) | (None, None) => {}
             }
-            member
-        });
-        self.members.edit(|all| all.extend(kept));
+        }
+        self.members.remove(&gone);
+        self.members.add(joined);
         let mut freed = Vec::new();
-        if before.values().any(|gone| gone.held > 0) {
+        if has_left_entries {
             freed.extend(
                 self.in_flight
-                    .extract_if(.., |_, (key, _)| before.contains_key(key)),
+                    .extract_if(.., |_, (key, _)| gone.binary_search(key).is_ok()),
             );
         }
         for (seq, (_, bytes)) in &freed {
@@ -234,20 +248,16 @@ impl Dispatcher {
         {
             after = seq;
             self.remove_undispatched(seq);
-            let takes = |rank: &Rank| {
-                self.members
-                    .get(rank.2)
-                    .is_some_and(|member| may_take(seq, member.key))
-            };
-            let Some((place, index)) = ready
+            let Some((place, &(.., key))) = ready
                 .iter()
-                .position(takes)
-                .and_then(|place| Some((place, ready.get(place)?.2)))
+                .enumerate()
+                .find(|(_, rank)| may_take(seq, rank.2))
             else {
                 self.skipped.insert(seq, bytes);
                 continue;
             };
-            let Some(member) = self.members.get_mut(index) else {
+            let index = self.index_of(key);
+            let Some(member) = index.and_then(|index| self.members.get_mut(index)) else {
                 self.wait(seq, bytes);
                 break;
             };
@@ -261,7 +271,7 @@ impl Dispatcher {
                 seq,
                 member: member.key,
             });
-            let rank = member.rank(index);
+            let rank = member.rank();
             if place == 0 {
                 if turns_left == 0 {
                     turns_left = ready.len();
@@ -512,8 +522,8 @@ impl Dispatcher {
 
 impl MemberState {
     /// `None` if the member cannot take an entry.
-    fn rank(&self, index: usize) -> Option<Rank> {
-        (!self.refused && self.free() > 0).then_some((self.held, self.turn, index))
+    fn rank(&self) -> Option<Rank> {
+        (!self.refused && self.free() > 0).then_some((self.held, self.turn, self.key))
     }
 
     /// The number of further entries that the member can take.

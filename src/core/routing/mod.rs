@@ -20,7 +20,7 @@ mod trie;
 
 pub use client_filters::filter_weight;
 pub use collect::{COPIES_MAX, ClientMatch, GroupMatch, Matches, merge_copies};
-pub use connected::ConnectedMembers;
+pub use connected::{ConnectedMembers, SeenMembers};
 pub use filter_index::FilterIndex;
 pub use route::{ClientRoute, RouteState};
 pub use sorted_filters::matching_filters;

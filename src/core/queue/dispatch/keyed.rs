@@ -64,7 +64,7 @@ impl Dispatcher {
         while let Some(state) = self.members.get(index) {
             let member = state.key;
             let next = state
-                .rank(index)
+                .rank()
                 .and_then(|_| keys.next_of(member))
                 .filter(|(seq, _)| *seq <= through);
             let Some((seq, key, path)) =

@@ -13,15 +13,14 @@ impl Dispatcher {
             return false;
         }
         self.remove_undispatched(seq);
-        let index = self.members.partition_point(|known| known.key < member);
         if self.index_of(member).is_none() {
             let state = MemberState {
                 key: member,
                 ..MemberState::default()
             };
-            self.members.edit(|all| all.insert(index, state));
+            self.members.add(vec![state]);
         }
-        if let Some(state) = self.members.get_mut(index) {
+        if let Some(state) = self.member_mut(member) {
             state.held += 1;
             state.sending.may_have_unsent = true;
         }

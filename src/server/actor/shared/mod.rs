@@ -88,11 +88,12 @@ use crate::mqtt::{Delivery, GroupId};
 use crate::queue::dispatch::MemberKey;
 use crate::queue::{Dispatched, Dispatcher, PrefetchWindow};
 use crate::replica::{Command, Incarnation, NodeId, ShardId};
-use crate::routing::{ConnectedMembers, Member};
+use crate::routing::{Member, SeenMembers};
 
 use assign::Moving;
 use blocked::SendCheck;
 use keyed::Keyed;
+use members::Windows;
 use offered::Offered;
 use read_ahead::AheadLimit;
 use recovery::Recovery;
@@ -180,13 +181,13 @@ pub(crate) struct SharedSubscription {
     fetched: Fetched,
     members: AHashMap<MemberKey, Member>,
     /// The list and the suspected nodes that `members` was made from.
-    members_source: Option<(Arc<ConnectedMembers>, Vec<NodeId>)>,
+    seen_members: SeenMembers,
+    suspected: Vec<NodeId>,
     /// Former members that are still connected and have entries.
     unsubscribed: BTreeMap<MemberKey, Member>,
     /// What is known about whether each member at QoS 2 can send.
     send_checks: BTreeMap<MemberKey, SendCheck>,
-    /// Each member's window for QoS 1 and 2.
-    windows: AHashMap<MemberKey, u32>,
+    windows: Windows,
     /// The most entries that any member gets.
     window_max: u32,
     prefetch: PrefetchWindow,
@@ -261,10 +262,11 @@ impl SharedSubscription {
             recovery: Recovery::new(is_new_leader),
             fetched: Fetched::default(),
             members: AHashMap::new(),
-            members_source: None,
+            seen_members: SeenMembers::default(),
+            suspected: Vec::new(),
             unsubscribed: BTreeMap::new(),
             send_checks: BTreeMap::new(),
-            windows: AHashMap::new(),
+            windows: Windows::default(),
             window_max: MEMBER_WINDOW,
             prefetch: PrefetchWindow::default(),
             finished: 0,
@@ -388,7 +390,8 @@ impl SharedSubscription {
         self.entries = Offered::default();
         self.finished_unread.clear();
         self.members.clear();
-        self.members_source = None;
+        self.seen_members = SeenMembers::default();
+        self.windows = Windows::default();
         self.unsubscribed.clear();
         self.send_checks.clear();
         self.unconfirmed.clear();
