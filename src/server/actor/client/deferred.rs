@@ -29,8 +29,10 @@ pub(super) enum Deferred {
     Run(Box<Run<Storing>>),
     /// Any other message that is being stored.
     Publish(Stored, Storing),
-    /// A request that submits no command.
-    Reading(Request),
+    /// A SUBSCRIBE that is being stored.
+    Subscribe(Request),
+    /// A SUBSCRIBE that changes nothing, and so submits no command.
+    Confirm(Request),
     Other(Request),
 }
 
@@ -73,13 +75,14 @@ impl Client {
         self.push_request(Deferred::Other(request(future, then)));
     }
 
-    /// Like `defer`, for a request that submits no command.
-    pub(super) fn defer_reading<T: 'static>(
+    /// Like `defer`, for a SUBSCRIBE. `kind` is its variant of `Deferred`.
+    pub(super) fn defer_subscribe<T: 'static>(
         &mut self,
+        kind: fn(Request) -> Deferred,
         future: impl Future<Output = T> + 'static,
         then: impl FnOnce(T, &mut Self, &mut Context<Self>) + 'static,
     ) {
-        self.push_request(Deferred::Reading(request(future, then)));
+        self.push_request(kind(request(future, then)));
     }
 
     /// Whether a pending request may still change the session's subscriptions.
@@ -87,7 +90,7 @@ impl Client {
         self.deferred.get().is_some_and(|deferred| {
             deferred
                 .iter()
-                .any(|request| matches!(request, Deferred::Other(_)))
+                .any(|request| matches!(request, Deferred::Subscribe(_) | Deferred::Other(_)))
         })
     }
 
@@ -103,8 +106,24 @@ impl Client {
 
     /// Handles completed requests in order, up to the first pending one.
     pub(super) fn poll_deferred(&mut self, ctx: &mut Context<Self>, cx: &mut TaskContext<'_>) {
+        self.poll_requests(ctx, cx);
+        while self.store_first_pages() {
+            self.poll_requests(ctx, cx);
+        }
+    }
+
+    /// Only a further SUBSCRIBE is handled between a page of retained messages and its command.
+    fn must_store_first_pages(&self) -> bool {
+        self.first_pages().is_some_and(|pages| {
+            let next = self.deferred.front();
+            pages.is_full() || !matches!(next, Some(Deferred::Subscribe(_) | Deferred::Confirm(_)))
+        })
+    }
+
+    fn poll_requests(&mut self, ctx: &mut Context<Self>, cx: &mut TaskContext<'_>) {
         let mut has_stored = false;
-        while let Some(deferred) = self.deferred.existing()
+        while !self.must_store_first_pages()
+            && let Some(deferred) = self.deferred.existing()
             && let Some(front) = deferred.front_mut()
         {
             match front {
@@ -129,10 +148,14 @@ impl Client {
                     self.stored(storing, result, ctx);
                     has_stored = true;
                 }
-                Deferred::Reading(_) | Deferred::Other(_) if std::mem::take(&mut has_stored) => {
+                Deferred::Subscribe(_) | Deferred::Confirm(_) | Deferred::Other(_)
+                    if std::mem::take(&mut has_stored) =>
+                {
                     self.run_effects(ctx)
                 }
-                Deferred::Reading(request) | Deferred::Other(request) => {
+                Deferred::Subscribe(request)
+                | Deferred::Confirm(request)
+                | Deferred::Other(request) => {
                     let Poll::Ready(go_on) = request.as_mut().poll(cx) else {
                         break;
                     };

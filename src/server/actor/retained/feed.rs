@@ -212,6 +212,11 @@ impl Page {
         }
     }
 
+    /// Whether this much is within the limits of one page.
+    pub(crate) fn holds(messages: usize, bytes: usize) -> bool {
+        messages <= PAGE_MESSAGES && bytes <= PAGE_BYTES
+    }
+
     pub(crate) fn has_searched_long(&self) -> bool {
         self.misses >= State::SEARCH_MISSES_MAX
     }

@@ -1,7 +1,9 @@
 //! Stores a client's SUBSCRIBE and UNSUBSCRIBE in its shard, and answers them once all nodes have them.
 //!
-//! `limit` first counts and charges the subscriptions. `retained` starts their retained messages.
+//! `limit` first counts and charges the subscriptions. `retained` starts their retained messages,
+//! and `first_pages` stores those of a persistent session.
 
+mod first_pages;
 mod limit;
 pub mod retained;
 
@@ -25,6 +27,8 @@ use crate::session::{Subscription, Ticket};
 use crate::signal::presence_topic::is_presence;
 
 use super::Client;
+use super::deferred::Deferred;
+use first_pages::FirstPages;
 use retained::wants_retained;
 
 #[derive(Debug, Default)]
@@ -32,6 +36,8 @@ pub(super) struct Extras {
     /// A SUBSCRIBE waits for the earlier requests, so that the session's subscriptions can be
     /// counted.
     counts_subscriptions: bool,
+    /// Set only during `poll_deferred`.
+    first_pages: Option<Box<FirstPages>>,
 }
 
 /// What a filter takes of its shard's limit on pending commands, which one client must not use up.
@@ -107,7 +113,8 @@ impl Client {
         };
         if let Some(confirmed) = confirmed {
             let existed = vec![true; records.len()];
-            return self.defer_reading(
+            return self.defer_subscribe(
+                Deferred::Confirm,
                 async move { confirmed.await.map(|()| Outcome::Subscribed(existed)) },
                 answer,
             );
@@ -124,7 +131,7 @@ impl Client {
             };
         }
         let submitted = self.local.node().submit_everywhere(shard, command);
-        self.defer(submitted, answer);
+        self.defer_subscribe(Deferred::Subscribe, submitted, answer);
     }
 
     fn is_presence(&self, filter: &SubscriptionFilter) -> bool {

@@ -1,7 +1,6 @@
 //! Answers a SUBSCRIBE, and starts the delivery of its retained messages (`retained`).
 
 use std::collections::BTreeSet;
-use std::rc::Rc;
 
 use bytestring::ByteString;
 
@@ -9,7 +8,7 @@ use crate::actor::client::Client;
 use crate::actor::context::ServerContext;
 use crate::actor::mailbox::messages::Identity;
 use crate::actor::queue::QueueItem;
-use crate::actor::retained::{Page, RetainedFeed, Wanted, Watch, is_nothing_retained, store};
+use crate::actor::retained::{Page, RetainedFeed, Wanted, Watch, is_nothing_retained};
 use crate::mqtt::{QoS, ReasonCode};
 use crate::replica::retained_cursor::{RetainedCursor, RetainedPage};
 use crate::replica::{ConnectionRef, ShardId, State};
@@ -78,18 +77,13 @@ impl Client {
             .iter()
             .map(|subscription| granted(subscription.options.qos))
             .collect();
-        let acknowledge = move |client: &mut Self| {
-            client
-                .machine
-                .handle_subscribed(ticket, &codes, client.now, &mut client.effects)
-        };
         let connection = self.connection.connection;
         let has_feed = self
             .local
             .queue(connection)
             .is_some_and(|queue| queue.retained.borrow().is_some());
         if !has_feed && !has_cursors && is_nothing_retained(self.local.node()) {
-            return acknowledge(self);
+            return self.send_suback(ticket, &codes);
         }
         let (mut feed, page) = self.first_page(&watch, subscriptions, existed, identity);
         let mut page = page.for_shard(identity.client(), self.connection);
@@ -107,8 +101,11 @@ impl Client {
                 || !page.as_ref().is_none_or(may_follow_suback)
                 || !self.has_start_cursors(identity, &started);
         }
-        if page.is_some() {
-            feed.begin_storing(delays_suback);
+        if page.is_some() || self.first_pages().is_some() {
+            let suback = (ticket, codes);
+            self.add_first_page(page, suback, delays_suback, &mut feed, identity);
+        } else {
+            self.send_suback(ticket, &codes);
         }
         // Most subscriptions match no retained message, and need no queue actor yet.
         if !feed.is_finished() {
@@ -117,42 +114,11 @@ impl Client {
                 queue.retained.replace(Some(feed));
             }
         }
-        let Some(page) = page else {
-            return acknowledge(self);
-        };
-        let delayed = if delays_suback {
-            self.outbound.begin_subscribing();
-            Some(acknowledge)
-        } else {
-            acknowledge(self);
-            None
-        };
-        // This turn polls the request before it writes. So the page precedes the commands of the
-        // client's next packets, and their responses wait for it.
-        let stored = store(Rc::clone(&self.local), identity.shard, page, false);
-        let identity = identity.clone();
-        self.defer_first(stored, move |is_stored, client, ctx| {
-            if delays_suback {
-                client.outbound.end_subscribing();
-            }
-            if is_stored {
-                if let Some(acknowledge) = delayed {
-                    acknowledge(client);
-                }
-                if let Some(queue) = client.local.queue(connection) {
-                    queue
-                        .retained
-                        .borrow_mut()
-                        .iter_mut()
-                        .for_each(|feed| feed.end_storing(delays_suback));
-                    queue.post(QueueItem::Queued);
-                }
-            } else if is_current(client.local.node(), client.connection, &identity) {
-                // A connection that was taken over is closed by its shard instead.
-                client.unavailable();
-            }
-            client.run_effects(ctx);
-        });
+    }
+
+    pub(super) fn send_suback(&mut self, ticket: Ticket, codes: &[ReasonCode]) {
+        self.machine
+            .handle_subscribed(ticket, codes, self.now, &mut self.effects);
     }
 
     /// Whether the shard has a cursor at the start for each filter. A later command of the
