@@ -3,6 +3,8 @@
 use std::cell::Cell;
 use std::io;
 
+use bincode::enc::write::Writer;
+use bincode::error::EncodeError;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -11,6 +13,8 @@ const FORMAT_VERSION: u8 = 1;
 
 /// A thread keeps a buffer of up to this size, which holds a full log entry of small messages.
 const SCRATCH_BYTES_MAX: usize = 256 * 1024;
+/// Copying a longer byte string twice costs more than encoding its value twice.
+const SCRATCH_STRING_BYTES_MAX: usize = 16 * 1024;
 
 thread_local! {
     static SCRATCH: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
@@ -23,21 +27,45 @@ pub(crate) fn encode<T: Serialize>(value: &T) -> io::Result<Vec<u8>> {
 
 /// Like `encode`, with a prefix of `front_bytes` zeros for the caller to fill in.
 pub(crate) fn encode_behind<T: Serialize>(front_bytes: usize, value: &T) -> io::Result<Vec<u8>> {
-    // A growing vector is copied many times and keeps up to twice the capacity, so the thread
-    // reuses one.
-    let mut bytes = SCRATCH.take();
-    bytes.clear();
+    // A growing vector is copied many times and keeps up to twice the capacity. So the first pass
+    // finds the length, and encodes a small value into a buffer that the thread reuses.
+    let config = bincode::config::standard();
+    let mut scratch = Scratch {
+        bytes: SCRATCH.take(),
+        len: 0,
+    };
+    scratch.bytes.clear();
+    bincode::serde::encode_into_writer(value, &mut scratch, config).map_err(io::Error::other)?;
+    let mut bytes = Vec::with_capacity(front_bytes + 1 + scratch.len);
     bytes.resize(front_bytes, 0);
     bytes.push(FORMAT_VERSION);
-    bincode::serde::encode_into_std_write(value, &mut bytes, bincode::config::standard())
-        .map_err(io::Error::other)?;
-    if bytes.capacity() > SCRATCH_BYTES_MAX {
-        bytes.shrink_to_fit();
-        return Ok(bytes);
+    if scratch.bytes.len() == scratch.len {
+        bytes.extend_from_slice(&scratch.bytes);
+    } else {
+        bincode::serde::encode_into_std_write(value, &mut bytes, config)
+            .map_err(io::Error::other)?;
     }
-    let exact = bytes.as_slice().to_vec();
-    SCRATCH.set(bytes);
-    Ok(exact)
+    scratch.bytes.shrink_to(SCRATCH_BYTES_MAX);
+    SCRATCH.set(scratch.bytes);
+    Ok(bytes)
+}
+
+/// Counts the bytes of an encoding, and keeps them until it turns out to be large.
+struct Scratch {
+    bytes: Vec<u8>,
+    len: usize,
+}
+
+impl Writer for Scratch {
+    #[inline]
+    fn write(&mut self, bytes: &[u8]) -> Result<(), EncodeError> {
+        let is_complete = self.bytes.len() == self.len;
+        self.len += bytes.len();
+        if is_complete && self.len <= SCRATCH_BYTES_MAX && bytes.len() <= SCRATCH_STRING_BYTES_MAX {
+            self.bytes.extend_from_slice(bytes);
+        }
+        Ok(())
+    }
 }
 
 /// Memory limit for one decoded value, which bounds the cost of a false length.
@@ -97,6 +125,25 @@ mod tests {
             decode::<(u64, String)>(&bytes).unwrap(),
             (7, "x".to_owned())
         );
+    }
+
+    #[test]
+    fn a_large_string_is_copied_once_and_every_encoding_has_its_exact_size() {
+        for len in [0, SCRATCH_STRING_BYTES_MAX, 64 * 1024, 1024 * 1024] {
+            for count in [1, 20] {
+                let value = (7_u8, vec!["x".repeat(len); count], 9_u8);
+                let bytes = encode_behind(2, &value).unwrap();
+                let body = bincode::serde::encode_to_vec(&value, bincode::config::standard());
+                assert!(bytes == [vec![0, 0, FORMAT_VERSION], body.unwrap()].concat());
+                assert_eq!(bytes.capacity(), bytes.len());
+                let scratch = SCRATCH.take();
+                assert!((1..=SCRATCH_BYTES_MAX).contains(&scratch.capacity()));
+                assert!(
+                    len <= SCRATCH_STRING_BYTES_MAX || scratch.len() < 16,
+                    "{len}"
+                );
+            }
+        }
     }
 
     #[test]
