@@ -5,17 +5,24 @@ use std::collections::VecDeque;
 
 use openraft::entry::RaftEntry;
 
+use super::estimate::ENTRIES_IN_FLIGHT_MAX;
 use super::type_config::Entry;
+use crate::replica::large_payload::INLINE_BYTES_MAX;
 
 /// The `counted_bytes` that one group caches for lagging followers. Decoded entries take about
 /// three times as much.
 const CACHE_BYTES_MAX: usize = 512 * 1024;
+/// Above that limit, the entries in flight still stay until they are applied, up to this size.
+/// Large messages would otherwise be read back and decoded just after they were written.
+const UNAPPLIED_BYTES_MAX: usize = ENTRIES_IN_FLIGHT_MAX * INLINE_BYTES_MAX;
 
 /// A contiguous run of entries up to the last of the log.
 #[derive(Default)]
 pub(crate) struct EntryCache {
     entries: VecDeque<(Entry, usize)>,
     bytes: usize,
+    /// The index of the last entry that was taken to be applied.
+    applied: u64,
 }
 
 impl EntryCache {
@@ -30,7 +37,24 @@ impl EntryCache {
         }
         self.bytes += size_bytes;
         self.entries.push_back((entry, size_bytes));
+        self.evict();
+    }
+
+    /// The entry that is applied next, if it is cached.
+    pub(crate) fn take_to_apply(&mut self, index: u64) -> Option<Entry> {
+        let entry = self.entry(index).cloned();
+        self.applied = index;
+        self.evict();
+        entry
+    }
+
+    fn evict(&mut self) {
         while self.bytes > CACHE_BYTES_MAX && self.entries.len() > 1 {
+            let is_in_flight = self.entries.len() <= ENTRIES_IN_FLIGHT_MAX
+                && (self.entries.front()).is_some_and(|(first, _)| first.index() > self.applied);
+            if is_in_flight && self.bytes <= UNAPPLIED_BYTES_MAX {
+                return;
+            }
             self.drop_front();
         }
     }
@@ -144,7 +168,23 @@ mod tests {
     #[test]
     fn the_bytes_kept_are_bounded() {
         let mut cache = EntryCache::default();
-        (0..10).for_each(|i| cache.push(entry(i), CACHE_BYTES_MAX / 4));
+        (1..=20).for_each(|i| cache.push(entry(i), CACHE_BYTES_MAX / 4));
+        assert_eq!(cache.entries.len(), ENTRIES_IN_FLIGHT_MAX);
+        cache.take_to_apply(20);
         assert_eq!(cache.entries.len(), 4);
+        (21..30).for_each(|i| cache.push(entry(i), UNAPPLIED_BYTES_MAX / 2));
+        assert_eq!(cache.entries.len(), 2);
+    }
+
+    #[test]
+    fn no_large_entry_in_flight_is_read_back_to_be_applied() {
+        let mut cache = EntryCache::default();
+        let in_flight = 1..=ENTRIES_IN_FLIGHT_MAX as u64;
+        for index in in_flight.clone() {
+            cache.push(entry(index), CACHE_BYTES_MAX + 100);
+        }
+        let missed = in_flight.filter(|index| cache.take_to_apply(*index).is_none());
+        assert_eq!(missed.count(), 0);
+        assert_eq!(cache.entries.len(), 1);
     }
 }

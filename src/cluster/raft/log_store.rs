@@ -110,7 +110,7 @@ impl RaftLog {
         if !matches!(header.payload, EntryPayload::Blank) {
             return Ok(header);
         }
-        let cached = self.cache.lock().entry(header.index()).cloned();
+        let cached = self.cache.lock().take_to_apply(header.index());
         cached.map_or_else(
             || decode_entry(header.index(), &self.read_stored(header.index())?),
             Ok,
