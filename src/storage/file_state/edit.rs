@@ -4,10 +4,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use fjall::{Keyspace, OwnedWriteBatch};
 use parking_lot::MutexGuard;
 
+use super::log_copy::{CopyFinder, Found};
 use super::reclaim::{Deleted, Garbage};
 use super::references::{Tally, Versions};
 use super::run::{self, Item, Run};
@@ -202,22 +202,13 @@ impl<'a> Edit<'a> {
 
     /// Adds records that do not exist yet.
     pub(super) fn add(&mut self, records: &[NewRecord]) {
-        let mut entries = BTreeMap::new();
+        let mut finder = CopyFinder::new(&self.shared.wal, self.group);
         for record in records {
             if record.key.len() <= run::KEY_BYTES_MAX {
-                // A damaged entry is reported when the log itself is read.
-                let entry = |index| self.shared.wal.entry(self.group, index).ok().flatten();
-                let entry = record.copy.and_then(|copy| {
-                    entries
-                        .entry(copy.index)
-                        .or_insert_with(|| entry(copy.index))
-                        .as_ref()
-                });
+                let reference = finder.find(record).and_then(|found| refer(record, &found));
                 self.push(
                     &record.key,
-                    entry
-                        .and_then(|entry| refer(record, entry))
-                        .unwrap_or(Item::Inline(&record.value)),
+                    reference.unwrap_or(Item::Inline(&record.value)),
                 );
             } else {
                 self.set(&record.key, Some(&record.value));
@@ -328,25 +319,22 @@ fn split(message: &ReceivedMessage) -> Option<(&[u8], &[u8])> {
         .then_some((head, bytes))
 }
 
-/// A reference to as much of a record's value as the log entry has around `record.copy`.
-fn refer<'a>(record: &'a NewRecord, (position, entry): &(Position, Bytes)) -> Option<Item<'a>> {
+/// A reference to as much of a record's value as the log has around `record.copy`.
+fn refer<'a>(record: &'a NewRecord, found: &Found<'_>) -> Option<Item<'a>> {
     let copy = record.copy?;
     let value = record.value.as_slice();
-    let (value_before, value_rest) = value.split_at_checked(copy.at)?;
-    let (entry_before, entry_rest) =
-        entry.split_at_checked(entry.len().checked_sub(copy.from_end)?)?;
-    let (bytes, value_after) = value_rest.split_at_checked(copy.len)?;
-    let (same, entry_after) = entry_rest.split_at_checked(copy.len)?;
+    let value_before = value.get(..copy.at)?;
+    let value_after = value.get(copy.at + copy.len..)?;
     // A record without a summary keeps its whole head, from which a start makes one.
     let before = value_before
         .iter()
         .rev()
-        .zip(entry_before.iter().rev())
+        .zip(found.before.iter().rev())
         .take_while(|(a, b)| a == b && !record.summary.is_empty())
         .count();
     let after = value_after
         .iter()
-        .zip(entry_after)
+        .zip(found.after.iter())
         .take_while(|(a, b)| a == b)
         .count();
     let head = &value_before[..copy.at - before];
@@ -355,10 +343,9 @@ fn refer<'a>(record: &'a NewRecord, (position, entry): &(Position, Bytes)) -> Op
     let referenced = &value[head.len()..value.len() - tail.len()];
     let is_worth_it = referenced.len() >= REFERENCED_BYTES_MIN
         && head.len() + tail.len() + summary.len() <= ITEM_BYTES_MAX;
-    let offset = position.offset + (entry_before.len() - before) as u64;
-    (is_worth_it && bytes == same).then(|| Item::InLog {
+    is_worth_it.then(|| Item::InLog {
         head,
-        position: Position::of(referenced, position.segment, offset),
+        position: Position::of(referenced, found.segment, found.offset - before as u64),
         tail,
         summary,
     })

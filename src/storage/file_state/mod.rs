@@ -13,6 +13,7 @@ mod check;
 mod edit;
 mod file_check;
 mod incoming;
+mod log_copy;
 mod long_key;
 mod pack;
 mod reclaim;

@@ -104,6 +104,50 @@ pub(super) fn retire(storage: &Storage, through: u64) {
 }
 
 #[test]
+fn a_large_record_refers_to_the_log_only_if_every_byte_is_the_same() {
+    const LEN: usize = 100_000;
+    let dir = tempfile::tempdir().unwrap();
+    let storage = open(dir.path());
+    let payload = message(1, LEN);
+    let entry = [b"start", &payload[..], b"end"].concat();
+    append(&storage.log(1).unwrap(), vec![(0, entry.into())]).unwrap();
+    let state = storage.state(1).unwrap();
+    let cases = [
+        (None, LEN + 3, 1),
+        (Some(0), LEN + 3, 0),
+        (Some(LEN / 2), LEN + 3, 0),
+        (Some(LEN - 1), LEN + 3, 0),
+        (None, LEN + 4, 0),
+        (None, LEN - 1, 0),
+        (None, 2 * LEN, 0),
+    ];
+    for (number, (changed, from_end, references)) in (0..).zip(cases) {
+        let mut value = [b"art", &payload[..], b"ending"].concat();
+        changed.into_iter().for_each(|at: usize| value[3 + at] ^= 1);
+        let record = NewRecord {
+            key: key(0, number),
+            value: value.clone(),
+            copy: Some(LogCopy {
+                at: 3,
+                len: LEN,
+                index: 0,
+                from_end,
+            }),
+            summary: b"s"[..].into(),
+        };
+        let before = summaries(&storage);
+        state
+            .write_with_new(Vec::new(), vec![record], vec![0])
+            .unwrap();
+        assert_eq!(summaries(&storage) - before, references, "case {number}");
+        assert!(
+            state.get(&key(0, number)).unwrap() == Some(value),
+            "case {number}"
+        );
+    }
+}
+
+#[test]
 fn records_read_the_same_as_in_memory_after_any_sequence_of_operations() {
     for seed in 1..=3 {
         let dir = tempfile::tempdir().unwrap();
