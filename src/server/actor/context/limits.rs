@@ -15,7 +15,6 @@ use crate::actor::memory::state::transit::TransitLimit;
 use crate::actor::memory::state::usage::Memory;
 use crate::actor::order::state::recent_wills::RecentWills;
 use crate::cluster::Cluster;
-use crate::mqtt::GroupId;
 use crate::telemetry::Metrics;
 
 /// Reads pause when more items than this wait for one arbiter, or more than its share.
@@ -151,14 +150,10 @@ impl ServerContext {
             .routing
             .client(client)
             .and_then(|route| windows.status(Usage(route.routed())));
-        let filters = self.routing.subscriptions_of(client).into_iter();
-        let groups = filters.filter_map(|(it, ..)| {
-            windows.existing_group(&GroupId {
-                share: it.share?,
-                filter: it.filter,
-            })
-        });
+        let groups = self.routing.groups_of(client);
         groups
+            .iter()
+            .filter_map(|group| windows.existing_group(group))
             .filter_map(|counter| windows.status(Usage(&counter)))
             .chain(own)
             .any(|status| status.held_publishers > 0)

@@ -166,6 +166,13 @@ impl PartialPacket {
         true
     }
 
+    /// Replaces the first bytes with as many others.
+    pub(crate) fn overwrite_start(&mut self, start: &[u8]) {
+        if let Some(old) = self.buffer.get_mut().bytes.get_mut(..start.len()) {
+            old.copy_from_slice(start);
+        }
+    }
+
     /// Removes a complete packet of this length.
     pub(crate) fn take(&mut self, len: usize) -> Bytes {
         let Buffer { bytes, counted } = self.buffer.get_mut();
