@@ -2,6 +2,9 @@
 
 mod authorize;
 mod backlog;
+mod reorder;
+#[cfg(test)]
+mod reorder_test;
 
 use std::sync::Arc;
 

@@ -1,6 +1,7 @@
 //! Routing, order, acknowledgements and the properties of delivered messages.
 
 mod acknowledgements;
+mod bursts;
 mod cluster_copies;
 mod cluster_properties;
 mod cluster_redelivery;

@@ -130,13 +130,18 @@ impl Connected {
             Packet::Subscribe(_) | Packet::Unsubscribe(_) => self.principal.asks_service(),
             _ => false,
         };
-        is_ordered
-            && self.pending.iter().any(|(_, q)| {
-                matches!(
-                    q,
-                    PendingRequest::Subscribe(..) | PendingRequest::Unsubscribe(..)
-                )
-            })
+        is_ordered && self.changes_subscriptions()
+    }
+
+    /// Whether a SUBSCRIBE or UNSUBSCRIBE is pending.
+    #[inline]
+    pub(crate) fn changes_subscriptions(&self) -> bool {
+        self.pending.iter().any(|(_, q)| {
+            matches!(
+                q,
+                PendingRequest::Subscribe(..) | PendingRequest::Unsubscribe(..)
+            )
+        })
     }
 
     /// Handles one packet. `is_bridged`: a bridge names its `$` topic.

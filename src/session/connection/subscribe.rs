@@ -104,7 +104,7 @@ impl Connected {
     }
 
     /// The filter, and the options with the QoS that is granted [MQTT-3.8.4-7].
-    pub(super) fn check_request(
+    pub(crate) fn check_request(
         &self,
         request: &SubscriptionRequest,
     ) -> Result<(SubscriptionFilter, SubscriptionOptions), Violation> {

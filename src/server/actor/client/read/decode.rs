@@ -53,6 +53,9 @@ impl Client {
         if !self.has_ended() {
             self.keep(rest.get(used..).unwrap_or_default(), ctx);
         }
+        if self.has_packet_to_take() {
+            self.on_partial(ctx);
+        }
         if self.reader.partial.is_empty() {
             return;
         }
@@ -107,11 +110,22 @@ impl Client {
         codec::frame_of_any_version(bytes, max)
     }
 
-    /// Handles packets directly from the thread's read buffer. Returns the bytes consumed.
+    /// See `Machine::subscribes_first`.
+    #[inline]
+    fn subscribes_first(&self, bytes: &[u8]) -> Option<Vec<u8>> {
+        let is_refused = |filter: &str| self.rules().limits.has_too_many_levels(filter);
+        self.machine.subscribes_first(bytes, is_refused)
+    }
+
+    /// Handles packets directly from the thread's read buffer. Returns the bytes consumed. Packets
+    /// that are to be reordered are left for the connection's own buffer.
     fn on_slice(&mut self, bytes: &[u8], ctx: &mut Context<Self>) -> usize {
         let mut used = 0;
         while self.may_take(Input::Packet) {
             let rest = bytes.get(used..).unwrap_or_default();
+            if self.subscribes_first(rest).is_some() {
+                break;
+            }
             match self.frame(rest) {
                 Ok(Some(frame)) if rest.len() >= frame.total_len() => {
                     let packet = rest.get(..frame.total_len()).unwrap_or_default();
@@ -139,6 +153,9 @@ impl Client {
     /// Handles the complete packets in the connection's own buffer.
     pub(super) fn on_partial(&mut self, ctx: &mut Context<Self>) {
         while self.may_take(Input::Packet) && !self.reader.partial.is_empty() {
+            if let Some(start) = self.subscribes_first(self.reader.partial.bytes()) {
+                self.reader.partial.overwrite_start(&start);
+            }
             match self.frame(self.reader.partial.bytes()) {
                 Ok(Some(frame)) if self.reader.partial.bytes().len() >= frame.total_len() => {
                     let packet = self.reader.partial.take(frame.total_len());
