@@ -12,6 +12,7 @@ mod addons;
 mod bounds;
 mod cluster;
 mod common;
+mod devices;
 mod kafka;
 mod kubemq;
 mod lab;
@@ -34,6 +35,7 @@ const SUITES: &[Suite] = &[
     addons::SUITE,
     bounds::SUITE,
     cluster::SUITE,
+    devices::SUITE,
     kafka::SUITE,
     kubemq::SUITE,
     lab::SUITE,
