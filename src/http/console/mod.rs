@@ -32,7 +32,7 @@ pub mod model {
     pub use super::record::attention::{Attention, AttentionKind};
     pub use super::record::samples::{ConnectRates, Rates, Reading};
     pub use super::record::timeline::{
-        Failover, FailoverCause, FailoverClients, LeaderChange, TimelineEntry,
+        Failover, FailoverCause, FailoverClients, FailoverStart, LeaderChange, TimelineEntry,
     };
     pub use super::record::undelivered::{UndeliveredExample, UndeliveredKind, UndeliveredReason};
     pub use super::subscribe::{PAYLOAD_BYTES_MAX, decode_payload, encode_base64};

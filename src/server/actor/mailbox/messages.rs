@@ -253,5 +253,10 @@ pub(crate) enum GroupItem {
         seq: u64,
         member: MemberKey,
     },
+    /// An operator purges the entries before `before_seq`. `reply` gets their number.
+    Purge {
+        before_seq: u64,
+        reply: oneshot::Sender<usize>,
+    },
     Stop,
 }

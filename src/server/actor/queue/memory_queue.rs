@@ -412,15 +412,17 @@ impl MemoryQueue {
         );
     }
 
-    /// Discards the waiting messages, except retained ones, and returns the QoS of each.
-    pub(crate) fn purge(&mut self, local: &Local) -> Vec<QoS> {
-        let take = || {
-            self.take(local, QoS::AtMostOnce, End::Oldest)
-                .or_else(|| self.take(local, QoS::AtLeastOnce, End::Oldest))
-        };
-        std::iter::from_fn(take)
-            .map(|delivery| delivery.qos)
-            .collect()
+    /// Discards the messages that wait before the first one received after `through_ms`, except
+    /// retained ones. Returns the QoS of each.
+    pub(crate) fn purge(&mut self, local: &Local, through_ms: u64) -> Vec<QoS> {
+        let mut purged = Vec::new();
+        for qos in [QoS::AtMostOnce, QoS::AtLeastOnce] {
+            let waiting = self.queue.live(qos);
+            let count = (waiting.take_while(|it| it.message.received_at_ms <= through_ms)).count();
+            let taken = (0..count).filter_map(|_| self.take(local, qos, End::Oldest));
+            purged.extend(taken.map(|delivery| delivery.qos));
+        }
+        purged
     }
 
     /// Discards everything without reporting it.
