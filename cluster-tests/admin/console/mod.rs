@@ -8,6 +8,7 @@ mod live;
 mod mistakes;
 mod quick_start;
 mod records;
+mod statements;
 mod warnings;
 
 use std::net::SocketAddr;

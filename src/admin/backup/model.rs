@@ -41,6 +41,9 @@ pub struct Backup {
     /// The last restore has left out the users, roles, revoked certificates and bans, because this cluster made the backup.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub access_withheld: bool,
+    /// The restored users cannot log in, because the configuration has no built-in users.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub built_in_users_off: bool,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

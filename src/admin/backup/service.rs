@@ -668,6 +668,7 @@ impl Backups {
             left_out: Vec::new(),
             restored_users: None,
             access_withheld: false,
+            built_in_users_off: false,
         };
         if let Some(activity) = self.activities.lock().get(id) {
             let status = activity.status.lock();
@@ -739,6 +740,9 @@ impl Backups {
                 backup.fail_reason = Some(error.to_string());
             }
         }
+        let service = self.context.node().auth_service();
+        backup.built_in_users_off =
+            backup.restored_users.is_some() && service.is_none_or(|it| it.built_in().is_none());
         Some(backup)
     }
 

@@ -212,6 +212,16 @@ impl ClientQueue {
         }
     }
 
+    /// The deliveries that `take` can remove for `qos`, oldest first.
+    pub fn live(&self, qos: QoS) -> impl Iterator<Item = &Delivery> {
+        let list = if qos == QoS::AtMostOnce {
+            &self.qos0
+        } else {
+            &self.normal
+        };
+        list.slots.iter().filter_map(|(_, it)| it.as_deref())
+    }
+
     /// The number of the oldest live QoS 0 delivery.
     pub fn first_qos0(&self) -> Option<u64> {
         self.qos0.first()

@@ -47,6 +47,7 @@
 //! | `returning.rs` | A message crashes each member that gets it. |
 //! | `recovery.rs`, `in_flight.rs`, `queries.rs` | A new leader must learn which entries the members have. |
 //! | `keyed/` | The group is keyed. |
+//! | `purge.rs` | An operator purges the queue. |
 //! | `declared.rs`, `removal.rs` | The group has no members, and its queue is kept or removed. |
 
 pub(crate) mod arrivals;
@@ -61,6 +62,7 @@ mod keyed;
 mod members;
 mod offered;
 mod prefetch;
+mod purge;
 pub(crate) mod queries;
 mod read_ahead;
 mod readers;
@@ -95,6 +97,8 @@ use blocked::SendCheck;
 use keyed::Keyed;
 use members::Windows;
 use offered::Offered;
+use purge::Purges;
+pub use purge::purge;
 use read_ahead::AheadLimit;
 use recovery::Recovery;
 use removal::Removing;
@@ -223,6 +227,7 @@ pub(crate) struct SharedSubscription {
     /// The progress of the queue's removal.
     removing: Option<Removing>,
     has_logged_removal: bool,
+    purges: Purges,
 }
 
 impl SharedSubscription {
@@ -284,6 +289,7 @@ impl SharedSubscription {
             owes_wait,
             removing: None,
             has_logged_removal: false,
+            purges: Purges::default(),
         };
         match arbiter {
             Some(arbiter) => Self::start_in_arbiter(&arbiter, move |_| actor),
@@ -315,6 +321,9 @@ impl SharedSubscription {
         }
         if !self.recover(ctx) {
             return self.retry_after(BUSY_RETRY, ctx);
+        }
+        if self.run_purge(ctx) {
+            return;
         }
         let connected = self.node.routing.connected_members(&self.group);
         let has_members = connected.is_some();
@@ -436,6 +445,9 @@ impl InboxHandler for SharedSubscription {
                         self.unconfirmed.remove(&seq);
                         self.retry_after(RETRY, ctx);
                     }
+                }
+                GroupItem::Purge { before_seq, reply } => {
+                    self.purges.waiting.push_back((before_seq, reply));
                 }
                 GroupItem::Stop => stops = true,
             }

@@ -25,7 +25,7 @@ use crate::replica::{Incarnation, NodeId};
 use observer::Observer;
 
 pub use observer::EARLY_MS;
-pub use record::{Cause, Clients, Failover, LeaderChange, Record};
+pub use record::{Cause, Clients, Failover, LeaderChange, Record, UnseenStart};
 pub use task::{announce_stop, run};
 
 /// The most names of present and former members that are kept.

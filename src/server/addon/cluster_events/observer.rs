@@ -100,6 +100,8 @@ pub(super) struct Observer {
     dropped: DropCounts,
     gap: Gap,
     has_majority: bool,
+    /// The last gap began because this process lost its majority, and not because it was frozen.
+    pub(super) lacked_majority: bool,
     /// The monotonic time of the last view.
     viewed_ms: u64,
 }
@@ -144,6 +146,7 @@ impl Observer {
         let elapsed_ms = view.mono_ms.saturating_sub(self.viewed_ms);
         if self.has_majority && (!view.has_majority || elapsed_ms >= FROZEN_MS) {
             self.has_majority = false;
+            self.lacked_majority = elapsed_ms < FROZEN_MS;
             self.gap.from_ms = Some(view.now_ms.saturating_sub(elapsed_ms));
         }
         if !self.has_majority {

@@ -73,6 +73,9 @@ pub struct Failover {
     /// By how much the shard's clock was ahead of that node's wall clock.
     pub skew_ms: i64,
     pub started_ms: u64,
+    /// `None` if a node saw the start.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unseen_start: Option<UnseenStart>,
     pub dead_ms: Option<u64>,
     /// From this time on, no more clients are cut off.
     pub emptied_ms: Option<u64>,
@@ -121,6 +124,9 @@ pub struct Clients {
 pub(super) struct Notice {
     pub incarnation: Incarnation,
     pub draining_since_ms: Option<u64>,
+    /// The node kept running during its gap.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lacked_majority: bool,
     pub gap: Gap,
     /// The messages that the node has dropped during each failover that has not ended.
     pub dropped: BTreeMap<u64, u64>,
@@ -135,6 +141,15 @@ pub(super) struct Gap {
     /// `None` if the node does not know when its previous process ended.
     pub from_ms: Option<u64>,
     pub to_ms: u64,
+}
+
+/// What the start of a failover is, if no other node saw it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum UnseenStart {
+    /// The node's last known sign of life.
+    Estimated,
+    /// The node kept running, but reached no majority from then on.
+    MajorityLost,
 }
 
 /// A node's last planned stop.

@@ -258,6 +258,13 @@ impl Report<'_> {
             .unwrap_or_else(|| self.first_recent_cut_off_ms(node, known.incarnation));
         self.take_out(node, cause, started_ms, witnessed_ms.is_some());
         if let Some(failover) = self.failover_of(node) {
+            if witnessed_ms.is_none() && failover.started_ms == started_ms {
+                failover.unseen_start = Some(if notice.is_some_and(|it| it.lacked_majority) {
+                    super::UnseenStart::MajorityLost
+                } else {
+                    super::UnseenStart::Estimated
+                });
+            }
             failover.dead_ms = seen.map_or(Some(view.now_ms), |seen| seen.dead_ms);
             failover.majority_lost |= seen.is_some_and(|seen| seen.majority_lost);
         }

@@ -165,6 +165,7 @@ impl Task<'_> {
         let mut notice = Notice {
             incarnation: self.cluster.incarnation(),
             draining_since_ms: self.draining_since_ms,
+            lacked_majority: self.shared.observer.lock().lacked_majority,
             gap: if gap.to_ms == stored.gap.to_ms {
                 stored.gap
             } else {

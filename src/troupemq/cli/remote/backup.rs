@@ -290,6 +290,9 @@ fn describe_restore(backup: &Backup) -> String {
                 .to_owned(),
         );
     }
+    if backup.built_in_users_off {
+        lines.push("the added users cannot log in, because built-in users are off".to_owned());
+    }
     if let Some(RestoredUsers { count, names }) = &backup.restored_users {
         lines.push(format!(
             "added users that the cluster did not have, or had deleted ({count}):"

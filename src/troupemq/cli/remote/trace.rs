@@ -143,7 +143,7 @@ pub(super) fn run(arguments: &TraceArgs) -> Result<(), Error> {
             row,
             "no recordings",
         ),
-        TraceCommand::Start(new) => print_one(start(&api, new)?),
+        TraceCommand::Start(new) => print_one(start(&api, new).inspect(super::users::warn)?),
         TraceCommand::Show { name, limit } => {
             let found = api.list(
                 &path(name, "/lines")?,

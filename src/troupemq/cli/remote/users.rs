@@ -11,6 +11,7 @@ use clap::{Args, Subcommand};
 use rand::distr::{Alphanumeric, SampleString};
 use reqwest::Method;
 use reqwest::blocking::RequestBuilder;
+use reqwest::header::{HeaderName, IF_MATCH, IF_NONE_MATCH};
 use serde_json::{Value, json};
 
 use super::Error;
@@ -270,6 +271,7 @@ fn user_row(
     User {
         name,
         roles,
+        deleted_roles,
         enabled,
         mechanisms,
         client_ids,
@@ -281,12 +283,19 @@ fn user_row(
         .iter()
         .map(|(name, value)| format!("{name}={value}"))
         .collect();
+    let mark = |id: String| {
+        if deleted_roles.contains(&id) {
+            format!("{id} (deleted)")
+        } else {
+            id
+        }
+    };
     let list = |items: Vec<String>| or_dash(Some(items.join(", ")).filter(|list| !list.is_empty()));
     [
         name,
         if enabled { "enabled" } else { "disabled" }.to_owned(),
         list(mechanisms.into_iter().map(String::from).collect()),
-        list(roles),
+        list(roles.into_iter().map(mark).collect()),
         list(client_ids),
         attributes.join(", "),
     ]
@@ -324,12 +333,14 @@ pub(super) fn user(arguments: &UserArgs) -> Result<(), Error> {
             })
         })
     };
-    let put = |user: &Name, body: Value| {
-        print(
-            api.json(api.request(Method::PUT, &path(user)?).json(&body))
-                .inspect(warn)?,
-        )
+    let put_if = |condition: HeaderName, user: &Name, body: Value| {
+        let request = api.request(Method::PUT, &path(user)?);
+        let answer = api.json(request.header(condition, "*").json(&body))?;
+        warn(&answer);
+        print(answer)
     };
+    // A user that another operator deletes meanwhile must not come back.
+    let put = |user: &Name, body: Value| put_if(IF_MATCH, user, body);
     // A misspelled name must not create a user.
     let find = |user: &Name| api.get(&path(user)?);
     let password = |user: &Name, is_generated: bool| {
@@ -373,7 +384,7 @@ pub(super) fn user(arguments: &UserArgs) -> Result<(), Error> {
                 body["roles"] = json!(roles);
                 body["clientIds"] = json!(client_ids);
                 body["attributes"] = attribute_object(attributes)?;
-                put(user, body)
+                put_if(IF_NONE_MATCH, user, body)
             }
             Err(error) => Err(error),
         },
@@ -619,7 +630,7 @@ fn login_row(GeneratedLogin { name, password }: &GeneratedLogin) -> String {
     }
 }
 
-fn warn(answer: &Value) {
+pub(super) fn warn(answer: &Value) {
     for warning in answer["warnings"]
         .as_array()
         .into_iter()
