@@ -9,6 +9,7 @@
 //! | `stored_window.rs`, `ack_delay.rs`, `assumed_sent.rs` | Sending from the replicated queue, and its acknowledgements |
 //! | `retained.rs`, `corrections.rs` | Retained messages |
 //! | `presence.rs`, `presence_feeds.rs` | `$presence` |
+//! | `purge.rs` | An operator's purge |
 //! | `will_order.rs` | The order of a Will among its client's messages |
 
 pub(crate) mod ack_delay;
@@ -18,6 +19,7 @@ pub(crate) mod fast_path;
 pub(crate) mod memory_queue;
 mod presence;
 pub(crate) mod presence_feeds;
+mod purge;
 mod retained;
 mod stored_window;
 mod will_order;
@@ -438,17 +440,8 @@ impl Queue {
                     self.own.fast_path.in_flight()
                 };
             let first = queue.oldest(peek).cloned().collect();
-            let purged = if purge {
-                self.waiting.purge(&self.local)
-            } else {
-                Vec::new()
-            };
-            self.report_removed(purged.iter().copied(), RemovalReason::Purged);
-            drop(reply.send(QueueView {
-                len,
-                first,
-                purged: purged.len(),
-            }));
+            let purged = purge.and_then(|bound| self.purge(bound));
+            drop(reply.send(QueueView { len, first, purged }));
         }
     }
 

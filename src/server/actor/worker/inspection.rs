@@ -52,14 +52,24 @@ pub struct QueueView {
     pub len: usize,
     /// The oldest waiting deliveries.
     pub first: Vec<Delivery>,
-    pub purged: usize,
+    /// `None` if a purge is incomplete, because the shard is overloaded.
+    pub(crate) purged: Option<usize>,
+}
+
+/// The messages that a purge may remove.
+#[derive(Debug, Clone, Copy)]
+pub struct PurgeBound {
+    /// The entries of the replicated queue before this one.
+    pub before_seq: u64,
+    /// The messages of the in-memory queue that were received up to this time.
+    pub through_ms: u64,
 }
 
 /// A request to a queue actor, which serves it at its next barrier.
 #[derive(Debug)]
 pub(crate) struct QueueRequest {
     pub(crate) peek: usize,
-    pub(crate) purge: bool,
+    pub(crate) purge: Option<PurgeBound>,
     pub(crate) reply: oneshot::Sender<QueueView>,
 }
 
@@ -142,13 +152,31 @@ pub async fn connection(node: &ServerContext, connection: u64) -> Option<Connect
     })
     .await??;
     Some(ConnectionView {
-        queued: queue(node, connection, 0, false).await.len,
+        queued: queue(node, connection, 0).await.len,
         ..view
     })
 }
 
-/// Returns up to `peek` waiting deliveries, and then discards all waiting ones if `purge` is set.
-pub async fn queue(node: &ServerContext, connection: u64, peek: usize, purge: bool) -> QueueView {
+/// Returns up to `peek` waiting deliveries.
+pub async fn queue(node: &ServerContext, connection: u64, peek: usize) -> QueueView {
+    let view = ask_queue(node, connection, peek, None).await;
+    view.unwrap_or_default()
+}
+
+/// Removes the messages that the connection has not sent, and returns their number. `None` if the
+/// shard is overloaded.
+pub async fn purge(node: &ServerContext, connection: u64, bound: PurgeBound) -> Option<usize> {
+    let view = ask_queue(node, connection, 0, Some(bound)).await;
+    view.map_or(Some(0), |view| view.purged)
+}
+
+/// `None` if the connection has no queue actor.
+async fn ask_queue(
+    node: &ServerContext,
+    connection: u64,
+    peek: usize,
+    purge: Option<PurgeBound>,
+) -> Option<QueueView> {
     let (reply, view) = oneshot::channel();
     let post = move |local: &Rc<Local>| {
         if let Some(queue) = local.queue(connection) {
@@ -161,7 +189,7 @@ pub async fn queue(node: &ServerContext, connection: u64, peek: usize, purge: bo
         }
     };
     on_arbiter(node, connection, post).await;
-    view.await.unwrap_or_default()
+    view.await.ok()
 }
 
 async fn on_arbiter<T: Send + 'static>(
