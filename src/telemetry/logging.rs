@@ -1,5 +1,7 @@
 //! Sets up log output.
 
+mod tail;
+
 use std::io::IsTerminal;
 
 use parking_lot::Mutex;
@@ -10,6 +12,8 @@ use tracing_subscriber::util::SubscriberInitExt;
 use crate::log_escape::EscapedFields;
 pub use crate::log_escape::escaped;
 use crate::log_targets::translate;
+use tail::Output;
+pub use tail::recent_lines;
 
 /// Why log output could not be set up.
 #[derive(Debug, thiserror::Error)]
@@ -41,7 +45,7 @@ pub fn init(filter: &str) -> Result<(), LoggingError> {
         // Reporting a failed write would panic, for example on a full disk or a closed terminal.
         .log_internal_errors(false)
         .with_env_filter(parsed)
-        .with_writer(std::io::stderr)
+        .with_writer(|| Output)
         .with_ansi(std::io::stderr().is_terminal())
         .with_filter_reloading();
     let handle = builder.reload_handle();
