@@ -364,6 +364,7 @@ fn note(fields: &Map<String, Value>) -> String {
             .contains_key("attributes")
             .then_some("new attributes"),
         (flag("enabled") == Some(false)).then_some("disabled"),
+        fields.get("changes").and_then(Value::as_str),
         fields.get("reason").and_then(Value::as_str),
     ];
     notes.into_iter().flatten().collect::<Vec<_>>().join(", ")

@@ -53,7 +53,7 @@ impl ApiError {
         Self::new(
             StatusCode::BAD_REQUEST,
             "Required parameter missing",
-            "Required body entity parameter is missing",
+            "The request has no body; send the JSON object, or a file that is not empty",
         )
     }
 

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use actix_web::dev::Payload;
 use actix_web::error::QueryPayloadError;
-use actix_web::http::{StatusCode, header};
+use actix_web::http::StatusCode;
+use actix_web::http::header::{self, Header, IfMatch, IfNoneMatch};
 use actix_web::web::Query;
 use actix_web::{FromRequest, HttpRequest};
 use futures_util::StreamExt;
@@ -14,6 +15,7 @@ use futures_util::future::LocalBoxFuture;
 use serde::de::DeserializeOwned;
 
 use super::ApiError;
+use super::model::Precondition;
 
 /// The size limit of a JSON body.
 pub(crate) const BODY_BYTES_MAX: usize = 2 * 1024 * 1024;
@@ -60,6 +62,38 @@ fn parse_query<T: DeserializeOwned>(query: &str) -> Result<T, ApiError> {
             error,
         )
     })
+}
+
+impl FromRequest for Precondition {
+    type Error = ApiError;
+    type Future = Ready<Result<Self, ApiError>>;
+
+    fn from_request(request: &HttpRequest, _: &mut Payload) -> Self::Future {
+        let read = || {
+            Ok(Self {
+                if_match: condition(request, &IfMatch::Items(Vec::new()))?,
+                if_none_match: condition(request, &IfNoneMatch::Items(Vec::new()))?,
+            })
+        };
+        ready(read())
+    }
+}
+
+/// The parser skips malformed tags and returns `empty`, which must not pass for no condition.
+fn condition<H: Header + PartialEq>(
+    request: &HttpRequest,
+    empty: &H,
+) -> Result<Option<H>, ApiError> {
+    if !request.headers().contains_key(H::name()) {
+        return Ok(None);
+    }
+    match H::parse(request) {
+        Ok(parsed) if parsed != *empty => Ok(Some(parsed)),
+        _ => Err(ApiError::invalid(format_args!(
+            "The header {} must be *, or an ETag with its quotation marks",
+            H::name()
+        ))),
+    }
 }
 
 /// A JSON body of at most `MAX` bytes.

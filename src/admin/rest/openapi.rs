@@ -176,10 +176,15 @@ pub(super) async fn report_ignored(
 /// Adds the errors that a handler does not list itself, and gives all errors their schema.
 fn complete(path: &str, operation: &mut Value) {
     let has_body = operation.get("requestBody").is_some();
-    let has_cursor = operation
-        .get("parameters")
-        .and_then(Value::as_array)
-        .is_some_and(|all| all.iter().any(|parameter| parameter["name"] == "cursor"));
+    let has_parameter = |name: &str| {
+        let all = operation.get("parameters").and_then(Value::as_array);
+        all.is_some_and(|all| all.iter().any(|parameter| parameter["name"] == name))
+    };
+    let gone = has_parameter("cursor").then_some(("410", "The cursor is not valid anymore."));
+    let unmet = has_parameter("If-Match").then_some((
+        "412",
+        "The condition does not hold, so nothing was changed.",
+    ));
     let Some(responses) = operation
         .get_mut("responses")
         .and_then(Value::as_object_mut)
@@ -189,7 +194,6 @@ fn complete(path: &str, operation: &mut Value) {
     let not_found = path
         .contains('{')
         .then_some(("404", "There is no such resource."));
-    let gone = has_cursor.then_some(("410", "The cursor is not valid anymore."));
     let is_off = (path.starts_with("/api/v1/access/") && !path.ends_with("/check")).then_some((
         "409",
         "Built-in users are off, another import runs, or the users would take too much memory.",
@@ -199,6 +203,7 @@ fn complete(path: &str, operation: &mut Value) {
         .into_iter()
         .chain(not_found)
         .chain(gone)
+        .chain(unmet)
         .chain(is_off)
         .chain(of_body)
     {

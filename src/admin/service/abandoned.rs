@@ -10,11 +10,11 @@ use troupemq_cluster::SubmitError;
 use troupemq_core::replica::{Command, Identity, Outcome, State, Subject};
 use troupemq_core::signal::ConnectionFacts;
 
-use super::Admin;
 use super::clients::{disconnected_at, sessions};
 use super::scan::{PAGE_BYTES_MAX, Scan};
+use super::{Admin, Cursor};
 use crate::rest::ApiError;
-use crate::rest::model::{AbandonedSession, AbandonedSessions, Timestamp};
+use crate::rest::model::{AbandonedSession, AbandonedSessions, Timestamp, UpTo};
 
 /// Limits on the deletions in flight. The commands of clients wait behind them, and a deletion
 /// takes time for each queued message and subscription.
@@ -29,6 +29,10 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 pub(crate) struct AbandonedSearch<'a> {
     pub(crate) offline_s: u32,
     pub(crate) pattern: &'a str,
+    /// Leaves out the sessions that went offline after those of an earlier search.
+    pub(crate) up_to: Option<UpTo>,
+    /// The sessions up to here are only counted.
+    pub(crate) after: Option<&'a Cursor>,
     /// Further sessions are only counted.
     pub(crate) listed_max: usize,
 }
@@ -42,18 +46,21 @@ struct Offline {
 }
 
 impl Admin {
-    /// Finds the sessions, and deletes them unless it is a dry run.
+    /// Finds the sessions, and deletes them unless it is a dry run. Also returns the position of
+    /// the next page.
     pub(crate) async fn abandoned_sessions(
         &self,
         search: AbandonedSearch<'_>,
         dry_run: bool,
-    ) -> Result<AbandonedSessions, ApiError> {
-        let latest = Timestamp(
-            Timestamp::now()
-                .0
-                .saturating_sub(u64::from(search.offline_s) * 1000),
-        );
+    ) -> Result<(AbandonedSessions, Option<Cursor>), ApiError> {
+        let offline_ms = u64::from(search.offline_s) * 1000;
+        let latest_ms = Timestamp::now().0.saturating_sub(offline_ms);
+        let latest = Timestamp(latest_ms.min(search.up_to.map_or(u64::MAX, |it| it.at_ms)));
         self.catch_up(self.shards()).await?;
+        let listed_after = search
+            .after
+            .map(|cursor| cursor.key(|start| self.client_ids_from(start)))
+            .transpose()?;
         let read = |state: &State, after: Option<&str>| {
             sessions(state, after, |session| {
                 let since = session
@@ -76,6 +83,7 @@ impl Admin {
             ..AbandonedSessions::default()
         };
         let mut bytes = 0;
+        let mut has_more = false;
         let mut scan = Scan::new(self, str::cmp, None, read);
         while let Some(mut found) = scan.next().await? {
             found.retain(|(client, _)| matches_pattern(search.pattern, client));
@@ -108,7 +116,13 @@ impl Admin {
             {
                 result.total += 1;
                 result.messages += messages;
-                if result.items.len() < search.listed_max && bytes < PAGE_BYTES_MAX {
+                let at_ms = since.map_or(facts.connected_at_ms, |since| since.0);
+                result.up_to.at_ms = result.up_to.at_ms.max(at_ms);
+                if listed_after.as_ref().is_some_and(|after| client <= *after) {
+                    continue;
+                }
+                has_more = result.items.len() >= search.listed_max || bytes >= PAGE_BYTES_MAX;
+                if !has_more {
                     bytes += client.len() + facts.username.as_deref().map_or(0, str::len);
                     result.items.push(AbandonedSession {
                         client_id: client.to_string(),
@@ -126,7 +140,9 @@ impl Admin {
                 "deleted abandoned sessions on an operator's request"
             );
         }
-        Ok(result)
+        let last = result.items.last().filter(|_| has_more);
+        let next = last.map(|last| Cursor::after(&last.client_id));
+        Ok((result, next))
     }
 
     /// Returns for each session whether it is gone. Each batch is followed by an equally long pause,

@@ -6,6 +6,7 @@ pub(super) mod store;
 
 use std::collections::{BTreeMap, HashSet};
 
+use actix_web::http::header::EntityTag;
 use futures_util::future::try_join_all;
 use serde::{Deserialize, Serialize};
 use troupemq_core::replica::State;
@@ -18,9 +19,12 @@ use troupemq_session::mount::split_key;
 use super::clients::{is_from, parse_network, sessions};
 use super::peers::{Request, ask_own};
 use super::scan::Scan;
+use super::typed_text::padding_warning;
 use super::{Admin, Cursor, Listing};
 use crate::rest::ApiError;
-use crate::rest::model::{Ban, BanCause, BanRequest, BanResponse, Timestamp};
+use crate::rest::model::{
+    Ban, BanCause, BanRequest, BanResponse, BanStatus, Precondition, Timestamp, entity_tag,
+};
 
 const BANS_MAX: usize = 10_000;
 const CLIENT_ID_BYTES_MAX: usize = 1024;
@@ -61,6 +65,18 @@ impl BanTarget {
             || Self::ClientId(ban.client_id.clone().unwrap_or_default()),
             Self::Address,
         )
+    }
+
+    /// Any text is a valid client id, so a likely mistake is not refused.
+    fn warnings(&self) -> Vec<String> {
+        let Self::ClientId(id) = self else {
+            return Vec::new();
+        };
+        let address = parse_network(id.trim()).ok().map(|_| {
+            format!("{id:?} is banned as a client id; to refuse the clients at this address, ban it as an address")
+        });
+        let padding = padding_warning("client id", id);
+        address.into_iter().chain(padding).collect()
     }
 
     /// The client id and the address.
@@ -110,11 +126,27 @@ impl Admin {
         })
     }
 
+    /// A target's state, and the tag of its ban.
+    pub(crate) async fn ban_status(
+        &self,
+        target: BanTarget,
+    ) -> Result<(BanStatus, Option<EntityTag>), ApiError> {
+        self.catch_up(self.shards()).await?;
+        let text = self.ban_text(&target);
+        let status = BanStatus {
+            ban: text.as_deref().and_then(store::decode),
+            warnings: target.warnings(),
+            connections: self.count_connections(&[target], false).await?,
+        };
+        Ok((status, text.as_deref().map(entity_tag)))
+    }
+
     /// Bans a client id or addresses on all nodes, and disconnects the clients that it covers.
     pub(crate) async fn ban(
         &self,
         request: BanRequest,
         operator: &str,
+        condition: &Precondition,
     ) -> Result<BanResponse, ApiError> {
         let invalid = |why: &str| ApiError::invalid(format_args!("The ban is invalid: {why}"));
         if request
@@ -138,8 +170,9 @@ impl Admin {
         }
         let target = BanTarget::new(request.client_id, request.address.as_deref())
             .map_err(|why| invalid(&why))?;
-        self.check_current()?;
-        if !self.has_ban(&target) && self.ban_count() >= BANS_MAX {
+        self.catch_up([SHARD]).await?;
+        let replaced = self.ban_text(&target).as_deref().and_then(store::decode);
+        if replaced.is_none() && self.ban_count() >= BANS_MAX {
             return Err(ApiError::conflict(format_args!(
                 "There are already {BANS_MAX} bans; remove some, or ban a network"
             )));
@@ -157,20 +190,36 @@ impl Admin {
                 .duration_seconds
                 .map(|seconds| Timestamp(now.0 + u64::from(seconds) * 1000)),
         };
-        let stored = self.store_bans([(target.key(), Some(&ban))].into()).await;
+        let changes = [(target.key(), Some(&ban))].into();
+        let stored = self.store_bans(changes, condition).await;
+        let warnings = target.warnings();
         // A ban can be in effect although a node has not confirmed it.
         let disconnected = if self.has_ban(&target) {
             self.disconnect_banned(&[target]).await?
         } else {
             0
         };
-        stored.map(|()| BanResponse { ban, disconnected })
+        stored.map(|()| BanResponse {
+            ban,
+            disconnected,
+            replaced,
+            warnings,
+        })
     }
 
     async fn disconnect_banned(&self, targets: &[BanTarget]) -> Result<usize, ApiError> {
         if !targets.is_empty() {
             self.node.check_all_wills().await?;
         }
+        self.count_connections(targets, true).await
+    }
+
+    /// Counts the connections that the targets cover, and closes them if `closes` is set.
+    async fn count_connections(
+        &self,
+        targets: &[BanTarget],
+        closes: bool,
+    ) -> Result<usize, ApiError> {
         let mut count = 0;
         let mut networks = Vec::new();
         let mut in_any_tenant = HashSet::new();
@@ -183,7 +232,9 @@ impl Admin {
                     in_any_tenant.insert(id.as_str());
                 }
                 BanTarget::ClientId(id) if self.is_connected(id).await == Ok(true) => {
-                    self.kick(id.as_str().into(), false).await?;
+                    if closes {
+                        self.kick(id.as_str().into(), false).await?;
+                    }
                     count += 1;
                 }
                 BanTarget::ClientId(_) => {}
@@ -202,24 +253,25 @@ impl Admin {
         };
         let mut scan = Scan::new(self, str::cmp, None, read);
         while let Some(found) = scan.next().await? {
-            count += try_join_all(
-                found
-                    .into_iter()
-                    .map(|(client, ())| self.kick(client, false)),
-            )
-            .await?
-            .len();
+            count += found.len();
+            let closed = found.into_iter().filter(|_| closes);
+            try_join_all(closed.map(|(client, ())| self.kick(client, false))).await?;
         }
         Ok(count)
     }
 
     /// Removes a ban of either kind on all nodes.
-    pub(crate) async fn unban(&self, target: BanTarget) -> Result<(), ApiError> {
+    pub(crate) async fn unban(
+        &self,
+        target: BanTarget,
+        condition: &Precondition,
+    ) -> Result<(), ApiError> {
         // A detected ban can be removed without a majority.
         let _ = self.catch_up([SHARD]).await;
         let was_set = self.has_ban(&target);
         if was_set {
-            self.store_bans([(target.key(), None)].into()).await?;
+            self.store_bans([(target.key(), None)].into(), condition)
+                .await?;
         }
         let answers = self
             .ask_all::<bool>(&Request::RemoveDetectedBan(target.clone()))
@@ -252,7 +304,7 @@ impl Admin {
             .map(BanTarget::key)
             .zip(new.iter().map(Some))
             .collect();
-        self.store_bans(changes).await?;
+        self.store_bans(changes, &Precondition::default()).await?;
         self.disconnect_banned(&targets).await?;
         Ok(new.len()
             + counts

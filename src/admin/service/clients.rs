@@ -20,7 +20,7 @@ use troupemq_session::mount::{MountPoint, own_client_id};
 
 use super::peers::{Request, TIMEOUT};
 use super::scan::{CHUNK_MAX, Chunk, PAGE_BYTES_MAX, Scan};
-use super::{Admin, Cursor, Listing};
+use super::{Admin, Cursor, Listing, typed_text};
 use crate::rest::ApiError;
 use crate::rest::model::{
     CertificateInformation, ClientDetails, ClientItem, ConnectionDetails, LastConnection,
@@ -67,7 +67,7 @@ impl ClientSearch {
         };
         self.client_id
             .as_deref()
-            .is_none_or(|part| session.client.contains(part))
+            .is_none_or(|part| typed_text::contains(&session.client, part))
             && self
                 .connected
                 .is_none_or(|connected| connected == session.connection.is_some())
@@ -80,7 +80,7 @@ impl ClientSearch {
                 facts
                     .username
                     .as_ref()
-                    .is_some_and(|name| name.contains(part))
+                    .is_some_and(|name| typed_text::contains(name, part))
             })
             && self.address.is_none_or(|network| is_from(session, network))
             && self
@@ -125,7 +125,7 @@ impl Summary {
 pub(super) struct LocalConnection {
     details: ConnectionDetails,
     max_packet_size: u64,
-    queued: usize,
+    pub(super) queued: usize,
 }
 
 /// Sessions of the broker's own consumers begin with NUL, which no client id can contain.
@@ -176,7 +176,8 @@ pub(super) fn disconnected_at(state: &State, session: &StoredSession) -> Option<
 
 /// Parses an address or a network.
 pub(crate) fn parse_network(text: &str) -> Result<Network, &'static str> {
-    text.parse()
+    text.trim()
+        .parse()
         .map_err(|()| "expected an IP address such as 192.0.2.7, or a network such as 192.0.2.0/24")
 }
 

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use troupemq_core::replica::consumer;
-use troupemq_server::consumer::{ConnectorStatus, Description, Replayed, dead_letter_queue};
+use troupemq_server::consumer::{ConnectorStatus, Description, dead_letter_queue};
 
 use super::{Admin, Cursor, Listing, QueueOwner};
 use crate::rest::ApiError;
-use crate::rest::model::{Connector, MessageView, Timestamp};
+use crate::rest::model::{Connector, MessageView, ReplayResult, Selection, Timestamp, UpTo};
 
 impl Admin {
     pub(crate) async fn connectors(&self) -> Vec<Connector> {
@@ -73,7 +73,7 @@ impl Admin {
         &self,
         name: &str,
         after: Option<u64>,
-    ) -> Result<Replayed, ApiError> {
+    ) -> Result<ReplayResult, ApiError> {
         let Some(description) = self.describe_connector(name) else {
             self.dead_letters_of(name)?;
             let why =
@@ -83,10 +83,21 @@ impl Admin {
         let dead_letters = description.dead_letters.ok_or_else(|| {
             ApiError::invalid_path("name", "this connector keeps no dead letters")
         })?;
-        dead_letters
+        let done = dead_letters
             .replay(after)
             .await
-            .map_err(|failure| ApiError::unavailable(failure.text))
+            .map_err(|failure| ApiError::unavailable(failure.text))?;
+        // The connector's node has removed the accepted ones, perhaps before this replica.
+        let queue = consumer::client_id(&dead_letter_queue(name));
+        let is_current = self.catch_up([self.node.shard_of(&queue)]).await.is_ok();
+        let remaining = self.dead_letter_counts().remove(name);
+        Ok(ReplayResult {
+            replayed: done.stored,
+            refused: done.refused,
+            last_error: done.last_error,
+            remaining: remaining.filter(|_| is_current),
+            cursor: done.next.map(|next| next.to_string()),
+        })
     }
 
     /// The oldest messages of a connector's backlog.
@@ -114,12 +125,32 @@ impl Admin {
         .await
     }
 
+    /// The messages of a connector's backlog, including those that it is writing.
+    pub(crate) async fn count_connector(&self, name: &str) -> Result<Selection, ApiError> {
+        let client = consumer::client_id(name);
+        let shard = self.node.shard_of(&client);
+        self.catch_up([shard]).await?;
+        if !self.read(shard, |state| state.consumer(name).is_some())?
+            && !self.dead_letter_counts().contains_key(name)
+        {
+            return Err(ApiError::not_found(name));
+        }
+        self.count_stored(shard, &QueueOwner::Client(client))
+    }
+
     /// Returns the number of messages.
-    pub(crate) async fn purge_connector(&self, name: &str) -> Result<usize, ApiError> {
-        self.check_current()?;
+    pub(crate) async fn purge_connector(
+        &self,
+        name: &str,
+        up_to: Option<UpTo>,
+    ) -> Result<usize, ApiError> {
+        let client = consumer::client_id(name);
+        let shard = self.node.shard_of(&client);
+        self.catch_up([shard]).await?;
+        let range = self.purged_range(shard, &QueueOwner::Client(client), up_to)?;
         let removed = self
             .client
-            .purge_consumer(name)
+            .purge_consumer(name, range.map_or(0, |(_, before_seq)| before_seq))
             .await?
             .or_else(|| self.dead_letter_counts().contains_key(name).then_some(0))
             .ok_or_else(|| ApiError::not_found(name))?;

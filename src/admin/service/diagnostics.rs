@@ -5,6 +5,8 @@ use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 
+use troupemq_telemetry::logging;
+
 use super::files::{self, AdminFile, Zip, file_error, file_name};
 use super::peers::Request;
 use super::{Admin, blocking};
@@ -108,6 +110,7 @@ impl Admin {
                 .diagnostics()
                 .into_iter()
                 .chain(["event.log", "audit.log"].map(|name| (name.to_owned(), log(name))))
+                .chain([("broker.log".to_owned(), logging::recent_lines())])
                 .collect()
         })
         .await

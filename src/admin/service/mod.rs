@@ -20,6 +20,7 @@ pub(crate) mod files;
 mod peers;
 mod progress;
 mod publish;
+mod purge;
 mod queue_limit;
 mod queues;
 pub(crate) mod records;
@@ -29,6 +30,7 @@ mod shared;
 mod subscriptions;
 mod totals;
 mod traces;
+mod typed_text;
 pub(crate) mod users;
 
 #[cfg(any(test, feature = "fuzzing"))]
@@ -57,7 +59,7 @@ pub(crate) use bans::BanTarget;
 pub(crate) use clients::{ClientSearch, parse_network};
 pub use control::{ClusterCommand, NodeControl};
 pub use cursor::Cursor;
-pub(crate) use diagnosis::list::{FindingSearch, RecentFindings};
+pub(crate) use diagnosis::list::{FindingOrder, FindingPage, FindingSearch, RecentFindings};
 pub use files::replace as replace_file;
 pub use progress::Progress;
 pub use queue_limit::QueueLimit;
@@ -67,7 +69,7 @@ pub use scan::Listing;
 
 use crate::memory;
 use crate::rest::ApiError;
-use crate::rest::model::{Ban, Import, StatusReport};
+use crate::rest::model::{Ban, Import, StatusReport, Timestamp};
 use records::Records;
 use traces::Recordings;
 
@@ -96,6 +98,7 @@ pub struct Admin {
     node: Arc<ServerContext>,
     cluster: Cluster,
     name: String,
+    started_at: Timestamp,
     control: Arc<dyn NodeControl>,
     settings: AdminSettings,
     /// Runs the requests of other nodes, away from the threads of consensus.
@@ -138,6 +141,7 @@ impl Admin {
         };
         let admin = Arc::new(Self {
             name: cluster.status().node_name,
+            started_at: Timestamp::now(),
             records: Records::load(
                 settings
                     .is_persistent

@@ -9,11 +9,13 @@ use futures_util::future::join_all;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use troupemq_core::replica::{ConnectionRef, NodeId};
-use troupemq_mqtt::{QoS, SubscriptionFilter};
+use troupemq_mqtt::{GroupId, QoS, SubscriptionFilter};
 use troupemq_server::actor::auth::authorizer::Selector;
 use troupemq_server::actor::context::ServerContext;
 use troupemq_server::actor::context::calls::CallError;
+use troupemq_server::actor::worker::inspection::PurgeBound;
 
+use super::audit::AuditSearch;
 use super::files::AdminFile;
 use super::records::Entry;
 use super::{Admin, BanTarget, ClusterCommand, FindingSearch};
@@ -33,6 +35,9 @@ pub(super) enum Request {
     Connection(ConnectionRef),
     PeekQueue {
         connection: ConnectionRef,
+        /// Release 0.6.0 ignores it.
+        #[serde(default)]
+        skipped: usize,
         limit: usize,
         payload_bytes_max: usize,
     },
@@ -72,6 +77,17 @@ pub(super) enum Request {
     Reauthorize(Selector),
     /// Client ids and user names.
     ForgetLogins(Vec<String>),
+    // The following need `Admin::knows_version_12`.
+    PurgeGroup {
+        group: GroupId,
+        before_seq: u64,
+    },
+    PurgeUnsent {
+        connection: ConnectionRef,
+        before_seq: u64,
+        through_ms: u64,
+    },
+    SearchAuditLog(AuditSearch),
 }
 
 /// Sends a request to this node's service, for a caller that does not have it.
@@ -112,14 +128,14 @@ impl<T> Answers<T> {
 impl Admin {
     pub(super) fn serve_peers(self: &Arc<Self>) {
         let admin = Arc::clone(self);
-        self.node.serve_calls(SERVICE, move |_, body| {
+        self.node.serve_calls(SERVICE, move |from, body| {
             let serving = Arc::clone(&admin);
             // A task, so that a command continues if its caller stops waiting.
             let task = admin.runtime.spawn(async move {
                 let request = serde_json::from_slice(&body)
                     .map_err(|error| format!("the request is unknown ({error})"))?;
                 serving
-                    .answer(request)
+                    .answer(from, request)
                     .await
                     .map(Bytes::from)
                     .map_err(|error| error.to_string())
@@ -132,7 +148,7 @@ impl Admin {
     }
 
     /// Returns a `Result<_, ApiError>` as JSON.
-    async fn answer(&self, request: Request) -> serde_json::Result<Vec<u8>> {
+    async fn answer(&self, from: NodeId, request: Request) -> serde_json::Result<Vec<u8>> {
         fn json<T: Serialize>(result: &Result<T, ApiError>) -> serde_json::Result<Vec<u8>> {
             serde_json::to_vec(result)
         }
@@ -143,20 +159,44 @@ impl Admin {
             Request::Connection(connection) => json(&Ok(self.local_connection(connection).await)),
             Request::PeekQueue {
                 connection,
+                skipped,
                 limit,
                 payload_bytes_max,
             } => json(&Ok(self
-                .peek_local_queue(connection, limit, payload_bytes_max)
+                .peek_local_queue(connection, skipped, limit, payload_bytes_max)
                 .await)),
-            Request::PurgeQueue(connection) => json(&Ok(self.purge_local_queue(connection).await)),
+            Request::PurgeQueue(connection) => {
+                let bound = PurgeBound {
+                    before_seq: 0,
+                    through_ms: u64::MAX,
+                };
+                json(&self.purge_local_queue(connection, bound).await)
+            }
+            Request::PurgeUnsent {
+                connection,
+                before_seq,
+                through_ms,
+            } => {
+                let bound = PurgeBound {
+                    before_seq,
+                    through_ms,
+                };
+                json(&self.purge_local_queue(connection, bound).await)
+            }
+            Request::PurgeGroup { group, before_seq } => {
+                json(&self.purge_local_group(&group, before_seq).await)
+            }
             Request::FullestQueues(limit) => json(&Ok(self.fullest_local_queues(limit))),
             Request::DetectedBans => json(&Ok(self.detected_bans())),
             Request::RemoveDetectedBan(target) => json(&Ok(self.remove_detected_ban(&target))),
-            Request::MergeRecords(entries) => json(&self.merge_records(entries).await),
+            Request::MergeRecords(entries) => json(&self.merge_records(from, entries).await),
             Request::ReadFile { file, offset } => json(&self.read_local_file(&file, offset).await),
             Request::Diagnostics => json(&self.local_diagnostics().await),
             Request::Archives => json(&self.local_archives().await),
-            Request::AuditLog(limit) => json(&self.local_audit_log(limit).await),
+            Request::AuditLog(limit) => {
+                json(&self.local_audit_log(AuditSearch::latest(limit)).await)
+            }
+            Request::SearchAuditLog(search) => json(&self.local_audit_log(search).await),
             Request::IsHoldingPublishers(client) => {
                 json(&Ok(self.node.is_holding_publishers(&client)))
             }
@@ -274,6 +314,16 @@ impl Admin {
             .find(|member| member.name == name)
             .map(|member| member.id)
             .ok_or_else(|| ApiError::not_found(name))
+    }
+
+    /// Whether all members take the requests that came with cluster version 12.
+    pub(super) fn has_version_12(&self) -> bool {
+        self.cluster.cluster_version() >= 12
+    }
+
+    /// Like [`Self::has_version_12`], for one member.
+    pub(super) fn knows_version_12(&self, node: NodeId) -> bool {
+        node == self.cluster.node() || self.has_version_12()
     }
 
     /// Whether a connection belongs to this process.

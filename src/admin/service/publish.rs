@@ -36,6 +36,9 @@ impl Admin {
             return Err(invalid("topic", fault));
         }
         self.check_current()?;
+        let deleted_retained = message.retain
+            && message.payload.is_empty()
+            && self.retained_message(&message.topic).is_ok();
         let refusal = |error| refusal(error, !self.node.memory_admission().has_room(Need::New));
         let mut publisher = self.client.publisher();
         let sent = tokio::time::timeout(ROOM_TIMEOUT, publisher.send(message)).await;
@@ -46,6 +49,7 @@ impl Admin {
         })?;
         Ok(PublishResponse {
             matched: receipt.map_err(refusal)?.await.map_err(refusal)?,
+            deleted_retained,
         })
     }
 }
@@ -105,10 +109,12 @@ fn message(
         ));
     }
     let base64 = |field, text: &str| {
-        STANDARD
-            .decode(text)
-            .map(Bytes::from)
-            .map_err(|error| invalid(field, format_args!("not base64: {error}")))
+        // `base64` and other tools wrap their output.
+        let digits: String = text.split_ascii_whitespace().collect();
+        STANDARD.decode(digits).map(Bytes::from).map_err(|_| {
+            let rule = "only letters, digits, + and /, padded with = to a multiple of 4 characters";
+            invalid(field, format_args!("it is not base64, which has {rule}"))
+        })
     };
     let correlation_data = request
         .correlation_data

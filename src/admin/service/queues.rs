@@ -1,11 +1,11 @@
-//! Lists, reads and purges the queues of sessions and shared subscriptions.
+//! Lists and reads the queues of sessions and shared subscriptions.
 //!
 //! A connected client has two queues: the stored one of its session, and one in the memory of its
 //! node, for QoS 0 and for clean sessions.
 
 use bytestring::ByteString;
 use troupemq_core::replica::session::{Queue, QueueEntry, QueueHead};
-use troupemq_core::replica::{self, Command, ConnectionRef, QueueRead, ShardId, State, Subject};
+use troupemq_core::replica::{self, ConnectionRef, QueueRead, ShardId, State, Subject};
 use troupemq_mqtt::{GroupId, Message, QoS, SubscriptionFilter};
 use troupemq_server::actor::worker::inspection;
 
@@ -16,8 +16,8 @@ use super::{Admin, Cursor, Listing, blocking};
 use crate::rest::ApiError;
 use crate::rest::model::{MessageView, Page, QueueItem, QueueKind, Timestamp};
 
-/// The entries that one command of a purge removes.
-const PURGE_BATCH: usize = 1024;
+/// A cursor from this number on is a position in the in-memory queue.
+const IN_MEMORY: u64 = 1 << 63;
 /// The size of the in-memory messages that one node sends to another.
 const REMOTE_BYTES_MAX: usize = 512 * 1024;
 
@@ -28,7 +28,7 @@ pub enum QueueOwner {
 }
 
 impl QueueOwner {
-    fn queue<'a>(&self, state: &'a State) -> Option<(&'a Queue, &'a QueueHead)> {
+    pub(super) fn queue<'a>(&self, state: &'a State) -> Option<(&'a Queue, &'a QueueHead)> {
         match self {
             Self::Client(id) => state
                 .stored_session(id)
@@ -39,7 +39,7 @@ impl QueueOwner {
         }
     }
 
-    fn subject(&self) -> Subject {
+    pub(super) fn subject(&self) -> Subject {
         match self {
             Self::Client(id) => Subject::Session(id.clone()),
             Self::Group(id) => Subject::Group(id.clone()),
@@ -56,7 +56,7 @@ impl QueueOwner {
 
 impl Admin {
     /// The owner's shard, and its connection if it is a connected client.
-    async fn locate(
+    pub(super) async fn locate(
         &self,
         owner: &QueueOwner,
     ) -> Result<(ShardId, Option<ConnectionRef>), ApiError> {
@@ -68,7 +68,7 @@ impl Admin {
         }
     }
 
-    /// The oldest messages of a queue. The last page ends with the oldest ones in memory.
+    /// The oldest messages of a queue. Those in memory follow the stored ones.
     pub(crate) async fn peek(
         &self,
         owner: &QueueOwner,
@@ -124,20 +124,28 @@ impl Admin {
             }
             after = through;
         }
-        if let Some(connection) = connection.filter(|_| items.len() < limit) {
+        let Some(connection) = connection else {
+            return Ok(Listing { items, next: None });
+        };
+        let peek = async |skipped: u64, limit: usize| {
             let request = Request::PeekQueue {
                 connection,
-                limit: limit - items.len(),
+                skipped: usize::try_from(skipped).unwrap_or(usize::MAX),
+                limit,
                 payload_bytes_max,
             };
             // The in-memory queue ends with its node, so a node that is gone has none.
-            items.extend(
-                self.ask::<Vec<MessageView>>(connection.node, &request, TIMEOUT)
-                    .await
-                    .unwrap_or_default(),
-            );
-        }
-        Ok(Listing { items, next: None })
+            self.ask::<Vec<MessageView>>(connection.node, &request, TIMEOUT)
+                .await
+                .unwrap_or_default()
+        };
+        let skipped = after.saturating_sub(IN_MEMORY);
+        let in_memory = peek(skipped, limit - items.len()).await;
+        let listed = skipped + in_memory.len() as u64;
+        items.extend(in_memory);
+        let has_more = self.knows_version_12(connection.node) && !peek(listed, 1).await.is_empty();
+        let next = has_more.then(|| Cursor::after_number(IN_MEMORY.saturating_add(listed)));
+        Ok(Listing { items, next })
     }
 
     /// The next entries, and the sequence number up to which they are complete. `None` at the end.
@@ -165,55 +173,6 @@ impl Admin {
             entries.last().map_or(first, |entry| entry.seq),
             entries,
         )))
-    }
-
-    /// Removes the messages that are queued now, except those in flight. Returns their number.
-    pub(crate) async fn purge(&self, owner: &QueueOwner) -> Result<usize, ApiError> {
-        let (shard, connection) = self.locate(owner).await?;
-        let stored = self.read(shard, |state| {
-            Some((
-                state.identity(owner.subject())?,
-                owner.queue(state)?.1.next_seq,
-            ))
-        })?;
-        let mut after = 0;
-        let mut removed = 0;
-        while let Some((identity, end)) = &stored {
-            let read = |state: &State| {
-                let (queue, _) = owner
-                    .queue(state)
-                    .filter(|_| !state.is_replaced(identity))?;
-                Some(queue.discardable(after, PURGE_BATCH))
-            };
-            let mut seqs = self.read(shard, read)?.unwrap_or_default();
-            seqs.retain(|seq| seq < end);
-            let Some(last) = seqs.last() else { break };
-            after = *last;
-            let count = seqs.len();
-            let command = match owner {
-                QueueOwner::Client(client) => Command::Discard {
-                    client: client.clone(),
-                    seqs,
-                },
-                QueueOwner::Group(group) => Command::Purge {
-                    owner: replica::QueueOwner::Group(group.clone()),
-                    seqs,
-                },
-            };
-            if self.cluster.submit(shard, identity.guard(command)).await? != replica::Outcome::Stale
-            {
-                removed += count;
-            }
-        }
-        if removed > 0 && matches!(owner, QueueOwner::Client(_)) {
-            self.node.announce_room(shard).await?;
-        }
-        if let Some(connection) = connection {
-            removed += self
-                .ask::<usize>(connection.node, &Request::PurgeQueue(connection), TIMEOUT)
-                .await?;
-        }
-        Ok(removed)
     }
 
     /// The queues that are nearest to a limit, fullest first.
@@ -312,16 +271,18 @@ impl Admin {
     pub(super) async fn peek_local_queue(
         &self,
         connection: ConnectionRef,
+        skipped: usize,
         limit: usize,
         payload_bytes_max: usize,
     ) -> Vec<MessageView> {
         if !self.is_local(connection) {
             return Vec::new();
         }
-        let deliveries = inspection::queue(&self.node, connection.connection, limit, false)
+        let count = skipped.saturating_add(limit);
+        let deliveries = inspection::queue(&self.node, connection.connection, count)
             .await
             .first;
-        let views = deliveries.iter().map(|delivery| {
+        let views = deliveries.iter().skip(skipped).map(|delivery| {
             view(
                 &delivery.message,
                 delivery.qos,
@@ -337,16 +298,6 @@ impl Admin {
                 has_room
             })
             .collect()
-    }
-
-    pub(super) async fn purge_local_queue(&self, connection: ConnectionRef) -> usize {
-        if self.is_local(connection) {
-            inspection::queue(&self.node, connection.connection, 0, true)
-                .await
-                .purged
-        } else {
-            0
-        }
     }
 }
 

@@ -4,10 +4,13 @@
 //! They form a last-writer-wins map. A node stores a change, passes it to its peers at once, and
 //! later to those that missed it. It needs no majority, so operators can still log in and trace
 //! while the cluster is in trouble.
+//!
+//! A login may have ended while a node was down. So the node accepts a login from its file only once
+//! a majority, itself included, has that record.
 
 mod file;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::ops::Bound;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -30,6 +33,10 @@ const REMOVED_MAX: usize = 10_000;
 /// Entries in one request to a peer.
 const PUSH_BATCH: usize = 256;
 const PUSH_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How long a request waits for the peers to confirm its login. They do so within a tick or two.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
+const CONFIRM_POLL: Duration = Duration::from_millis(25);
 
 static CANNOT_SAVE: RateLimited = RateLimited::new(Duration::from_secs(60));
 
@@ -71,6 +78,8 @@ pub(crate) struct Records {
     saved: tokio::sync::Mutex<u64>,
     /// The last change that each peer's process has confirmed.
     pushed: Mutex<HashMap<NodeId, (Incarnation, u64)>>,
+    /// The keys of the logins from the file, and the peers that have sent each since the start.
+    loaded_logins: Mutex<HashMap<String, HashSet<NodeId>>>,
 }
 
 #[derive(Default)]
@@ -135,9 +144,16 @@ impl Records {
                 map.merge(key, entry, now_ms);
             }
         }
+        let logins = map.entries.iter();
+        let logins =
+            logins.filter(|(_, it)| has_peers && matches!(it.record, Some(Record::Login(_))));
+        let loaded_logins = logins
+            .map(|(key, _)| (key.clone(), HashSet::new()))
+            .collect();
         Ok(Self {
             path,
             own,
+            loaded_logins: Mutex::new(loaded_logins),
             saved: tokio::sync::Mutex::new(map.changes),
             map: Mutex::new(map),
             pushed: Mutex::default(),
@@ -244,6 +260,37 @@ impl Admin {
         &self.records
     }
 
+    /// The login with this key, unless it may have ended while this node was down.
+    pub(crate) fn login(&self, key: &str) -> Option<Login> {
+        // In this order, because a peer counts only after its entry is merged.
+        let is_confirmed = self.is_login_confirmed(key);
+        match self.records.get(key)? {
+            Record::Login(login) if is_confirmed => Some(login),
+            _ => None,
+        }
+    }
+
+    /// Gives the peers time to confirm a login, so that a restart does not log anybody out.
+    pub(crate) async fn await_login(&self, key: &str) {
+        let confirmed = async {
+            while !self.is_login_confirmed(key)
+                && self.records.get(key).is_some()
+                && (self.cluster.reaches_majority() || !self.cluster.has_been_ready())
+            {
+                tokio::time::sleep(CONFIRM_POLL).await;
+            }
+        };
+        let _ = tokio::time::timeout(CONFIRM_TIMEOUT, confirmed).await;
+    }
+
+    fn is_login_confirmed(&self, key: &str) -> bool {
+        let peers = self.records.loaded_logins.lock().get(key).map(HashSet::len);
+        peers.is_none_or(|peers| {
+            let members = self.cluster.members().len();
+            members > 0 && peers >= members / 2
+        })
+    }
+
     /// Puts this node's changes into effect here and on all reachable nodes, and stores them.
     pub(crate) async fn commit_records(&self) -> Result<(), ApiError> {
         self.apply_records();
@@ -258,8 +305,10 @@ impl Admin {
 
     pub(super) async fn merge_records(
         &self,
+        from: NodeId,
         entries: Vec<(String, Entry)>,
     ) -> Result<(), ApiError> {
+        let keys: Vec<String> = entries.iter().map(|(key, _)| key.clone()).collect();
         let has_changed = {
             let mut map = self.records.map.lock();
             let now_ms = Timestamp::now().0;
@@ -271,6 +320,11 @@ impl Admin {
             map.prune(now_ms);
             taken > 0
         };
+        for key in &keys {
+            if let Some(peers) = self.records.loaded_logins.lock().get_mut(key) {
+                peers.insert(from);
+            }
+        }
         if has_changed {
             self.apply_records();
         }

@@ -14,7 +14,7 @@ use super::clients::CANDIDATES_MAX;
 use super::scan::{CHUNK_MAX, Chunk, PAGE_BYTES_MAX, Scan};
 use super::{Admin, Cursor, Listing};
 use crate::rest::ApiError;
-use crate::rest::model::{MessageView, Timestamp, TopicLevel};
+use crate::rest::model::{MessageView, Selection, Timestamp, TopicLevel, UpTo};
 
 /// The messages below a level of the tree are counted up to this number.
 const DESCENDANTS_MAX: usize = 1_000;
@@ -82,13 +82,34 @@ impl Admin {
         found.ok_or_else(|| ApiError::not_found(topic))
     }
 
+    /// Counts the messages that match a valid filter.
+    pub(crate) async fn count_retained(&self, filter: &str) -> Result<Selection, ApiError> {
+        self.catch_up(self.shards()).await?;
+        let mut scan = Scan::new(self, topic_order, None, matching(filter));
+        let mut count = 0;
+        let mut latest_ms = 0;
+        while let Some(found) = scan.next().await? {
+            count += found.len();
+            let times = found.iter().map(|(_, message)| message.received_at_ms);
+            latest_ms = times.fold(latest_ms, u64::max);
+        }
+        let up_to = UpTo::time(latest_ms);
+        Ok(Selection { count, up_to })
+    }
+
     /// Deletes the messages that match a valid filter, without notifying subscribers. Returns their
     /// number.
-    pub(crate) async fn delete_retained(&self, filter: &str) -> Result<usize, ApiError> {
-        self.check_current()?;
+    pub(crate) async fn delete_retained(
+        &self,
+        filter: &str,
+        up_to: Option<UpTo>,
+    ) -> Result<usize, ApiError> {
+        self.catch_up(self.shards()).await?;
+        let latest_ms = up_to.map_or(u64::MAX, |counted| counted.at_ms);
         let mut scan = Scan::new(self, topic_order, None, matching(filter));
         let mut removed = 0;
-        while let Some(found) = scan.next().await? {
+        while let Some(mut found) = scan.next().await? {
+            found.retain(|(_, message)| message.received_at_ms <= latest_ms);
             removed += found.len();
             let delete = |(topic, _): (ByteString, Arc<Message>)| {
                 self.cluster.submit_everywhere(

@@ -261,9 +261,13 @@ impl InternalClient {
         Ok(Consumer { control, reporter })
     }
 
-    /// Discards the messages of a consumer's queue, reports them on `$dropped`, and returns their
-    /// number. `None` if there is no such consumer.
-    pub async fn purge_consumer(&self, name: &str) -> Result<Option<u64>, SubmitError> {
+    /// Discards the messages of a consumer's queue before a `seq`, reports them on `$dropped`, and
+    /// returns their number. `None` if there is no such consumer.
+    pub async fn purge_consumer(
+        &self,
+        name: &str,
+        before_seq: u64,
+    ) -> Result<Option<u64>, SubmitError> {
         let count = |messages: usize| {
             self.node()
                 .metrics
@@ -272,6 +276,7 @@ impl InternalClient {
         super::reader::purge(
             self.node().cluster().ok_or(SubmitError::Unavailable)?,
             name,
+            before_seq,
             count,
         )
         .await

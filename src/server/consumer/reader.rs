@@ -251,10 +251,11 @@ fn size_bytes(items: &[Item]) -> usize {
     items.iter().map(|item| item.message.memory_bytes()).sum()
 }
 
-/// Drops the messages that are queued now. `count` gets their number after each step.
+/// Drops the messages before a `seq` that are queued now. `count` gets their number after each step.
 pub(super) async fn purge(
     cluster: &Cluster,
     name: &str,
+    before_seq: u64,
     count: impl Fn(usize),
 ) -> Result<Option<u64>, SubmitError> {
     let shard = durable::shard_of(cluster, name);
@@ -266,7 +267,7 @@ pub(super) async fn purge(
         .read(shard, |state| {
             state
                 .stored_session(&client)
-                .map(|session| session.queue_head.next_seq)
+                .map(|session| session.queue_head.next_seq.min(before_seq))
         })
         .flatten();
     let mut after = 0;

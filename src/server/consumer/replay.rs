@@ -26,8 +26,9 @@ use crate::replica::command::QueueStep;
 use crate::replica::consumer::ConsumerAction;
 
 pub(super) const SERVICE: &str = "connector-replay";
-/// A request begins no further write after this time, and returns a cursor.
-const REQUEST_TIME: Duration = Duration::from_secs(2);
+/// A request begins no further write after this time, and returns a cursor. A replay that is
+/// cancelled goes on for this long.
+const REQUEST_TIME: Duration = Duration::from_millis(250);
 /// A write to Kafka lasts for a whole outage, so the waits for the sink and the result are bounded.
 const SINK_WAIT: Duration = Duration::from_secs(30);
 const RESULT_WAIT: Duration = Duration::from_secs(900);

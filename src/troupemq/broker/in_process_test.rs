@@ -148,8 +148,8 @@ fn a_purge_reports_each_message_of_a_consumer_as_dropped() {
         stopped.declared().await;
         stopped.stop().await;
         assert_eq!(publish(client, "t", QoS::AtLeastOnce).await, Ok(true));
-        assert_eq!(client.purge_consumer("c").await, Ok(Some(1)));
-        assert_eq!(client.purge_consumer("other").await, Ok(None));
+        assert_eq!(client.purge_consumer("c", u64::MAX).await, Ok(Some(1)));
+        assert_eq!(client.purge_consumer("other", u64::MAX).await, Ok(None));
         assert!(
             client
                 .node()

@@ -155,7 +155,6 @@ async fn identify(access: &Arc<Access>, request: &HttpRequest) -> Result<Caller,
     let authorization = headers
         .get(header::AUTHORIZATION)
         .map(|value| value.to_str().unwrap_or_default());
-    let with_token = |token: &str| Caller::new(access, Credential::Token(token.to_owned()));
     if settings.authentication {
         // The proxy's header comes first, because a proxy may also send an `Authorization` header
         // of its own.
@@ -173,22 +172,24 @@ async fn identify(access: &Arc<Access>, request: &HttpRequest) -> Result<Caller,
         }
     } else if let Some((scheme, token)) = authorization.and_then(|value| value.split_once(' '))
         && scheme.eq_ignore_ascii_case("bearer")
-        && let Some(caller) = with_token(token.trim())
+        && let Some(caller) = access.caller_with_token(token.trim()).await
     {
         // Any other header is ignored, because it may be meant for a proxy.
         return Ok(caller);
     }
+    if let Some(token) = cookie::get(request, cookie::LOGIN)
+        && let Some(caller) = access.caller_with_token(token).await
+    {
+        return Ok(caller);
+    }
     let is_local = is_local(request);
-    cookie::get(request, cookie::LOGIN)
-        .and_then(with_token)
-        .or_else(|| Caller::new(access, Credential::None { is_local }))
-        .ok_or_else(|| {
-            if settings.authentication {
-                ApiError::unauthorized("Log in, or send a token as 'Authorization: Bearer <token>'")
-            } else {
-                access.local.refusal(&settings, is_local)
-            }
-        })
+    Caller::new(access, Credential::None { is_local }).ok_or_else(|| {
+        if settings.authentication {
+            ApiError::unauthorized("Log in, or send a token as 'Authorization: Bearer <token>'")
+        } else {
+            access.local.refusal(&settings, is_local)
+        }
+    })
 }
 
 /// The token in a proxy's header, with or without the scheme `Bearer`.

@@ -163,9 +163,7 @@ impl Access {
                 {
                     return Some((token.name.clone(), token.role.into(), None));
                 }
-                let Record::Login(login) = self.admin.records().get(&login_key(text))? else {
-                    return None;
-                };
+                let login = self.admin.login(&login_key(text))?;
                 if let Some(identity) = Identity::from_login_user(&login.user) {
                     return (tag(text, &self.oidc()?.fingerprint) == login.password_tag)
                         .then(|| of_provider(identity));
@@ -177,6 +175,12 @@ impl Access {
             }
         };
         Some((name.to_owned(), role.into(), None))
+    }
+
+    /// Identifies the owner of an API token or of a login's token.
+    async fn caller_with_token(self: &Arc<Self>, token: &str) -> Option<Caller> {
+        self.admin.await_login(&login_key(token)).await;
+        Caller::new(self, Credential::Token(token.to_owned()))
     }
 
     /// Identifies the sender of an `Authorization` header.
@@ -191,7 +195,7 @@ impl Access {
             .unwrap_or_default();
         if scheme.eq_ignore_ascii_case("bearer") {
             // A valid token always passes, so that one stale script does not lock out its host.
-            if let Some(caller) = Caller::new(self, Credential::Token(value.to_owned())) {
+            if let Some(caller) = self.caller_with_token(value).await {
                 return Ok(caller);
             }
             if let Some(oidc) = self

@@ -60,6 +60,18 @@ pub struct AuditEntry {
     pub sub: Option<String>,
 }
 
+impl AuditEntry {
+    /// Whether it is a successful login or logout, or a read of the audit log.
+    pub(crate) fn is_routine(&self) -> bool {
+        let path = self.path.split('?').next().unwrap_or_default();
+        self.status.is_some_and(|status| status < 400)
+            && matches!(
+                path.strip_prefix("/api/v1/"),
+                Some("auth/login" | "auth/logout" | "auth/oidc/callback" | "management/audit-log")
+            )
+    }
+}
+
 /// An entry of the audit log, with its description.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct AuditItem {

@@ -5,7 +5,7 @@ use troupemq_mqtt::packet::{RetainHandling, SubscriptionOptions};
 use troupemq_mqtt::{QoS, SubscriptionFilter};
 use utoipa::ToSchema;
 
-use super::{ClientCounters, FindingKind, Timestamp};
+use super::{ClientCounters, FindingKind, Links, Timestamp, UpTo};
 
 /// A client in a list. It has only `id`, unless the request has `details=true`.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
@@ -74,6 +74,13 @@ pub struct AbandonedSessions {
     pub reconnected: usize,
     /// Sessions that are left out, because the time of their disconnect is unknown. `offlineSeconds=0` includes them.
     pub undated: usize,
+    /// Give it to DELETE as `upTo`, so that it spares the sessions that match only by then.
+    #[serde(default)]
+    #[schema(value_type = String)]
+    pub up_to: UpTo,
+    /// Absent on the last page, and after a DELETE.
+    #[serde(rename = "_links", default, skip_serializing_if = "Option::is_none")]
+    pub links: Option<Links>,
 }
 
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
@@ -393,4 +400,23 @@ pub struct BanResponse {
     pub ban: Ban,
     /// The number of connections that the ban closed.
     pub disconnected: usize,
+    /// The earlier ban of the same target, which has ended with this one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replaced: Option<Ban>,
+    /// Why the ban probably does not do what was meant.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
+}
+
+/// The state of a client id, an address or a network.
+#[derive(Debug, Serialize, ToSchema)]
+pub(crate) struct BanStatus {
+    /// An operator's ban of exactly this target.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) ban: Option<Ban>,
+    /// The number of connections that a ban would close.
+    pub(crate) connections: usize,
+    /// Why a ban would probably not do what is meant.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) warnings: Vec<String>,
 }

@@ -6,7 +6,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::{QosName, RolePermission, Timestamp};
+use super::{Links, QosName, RolePermission, Timestamp};
 
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
@@ -24,6 +24,8 @@ pub struct Diagnosis {
     pub certificate_sha256: Option<String>,
     /// The client ids whose findings were discarded to make room. If it is not 0, findings may be missing.
     pub evicted_clients: u64,
+    /// When a node last started. It forgot its findings then, so a count that began earlier is too low.
+    pub counted_since: Option<Timestamp>,
     /// Nodes that did not answer. Their findings are missing.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub missing_nodes: Vec<String>,
@@ -32,8 +34,11 @@ pub struct Diagnosis {
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct FindingList {
-    /// The client with the latest finding comes first.
+    /// In the order of `sort`.
     pub items: Vec<ClientWithFindings>,
+    /// Absent on the last page.
+    #[serde(rename = "_links", default, skip_serializing_if = "Option::is_none")]
+    pub links: Option<Links>,
     /// The clients that match, whatever the `limit`.
     pub total: usize,
     /// The numbers of all kinds, whatever the `kind`.
@@ -42,6 +47,8 @@ pub struct FindingList {
     pub truncated: bool,
     /// The client ids whose findings were discarded to make room.
     pub evicted_clients: u64,
+    /// When a node last started. It forgot its findings then, so a count that began earlier is too low.
+    pub counted_since: Option<Timestamp>,
     /// Nodes that did not answer. Their findings are missing.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub missing_nodes: Vec<String>,
@@ -227,4 +234,7 @@ pub(crate) enum QosLevel {
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct Returned {
     pub(crate) returned: usize,
+    /// The queue that got the messages, if its name differs from the parameter `to`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) to: Option<String>,
 }

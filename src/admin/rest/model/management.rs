@@ -85,6 +85,8 @@ pub struct ReplayResult {
     pub refused: u64,
     /// Why one of them was refused.
     pub last_error: Option<String>,
+    /// The dead letters that are left, tried or not. Null if the connector keeps them in the other system.
+    pub remaining: Option<u64>,
     /// Null if all dead letters were tried.
     pub cursor: Option<String>,
 }

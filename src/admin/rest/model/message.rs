@@ -209,9 +209,13 @@ pub(crate) struct PublishRequest {
 }
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
 pub(crate) struct PublishResponse {
     /// Whether any subscription matched the topic.
     pub matched: bool,
+    /// True if the empty payload has deleted the topic's retained message. Otherwise absent.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub deleted_retained: bool,
 }
 
 #[cfg(test)]

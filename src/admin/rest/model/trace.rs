@@ -72,6 +72,41 @@ pub struct TraceRecording {
 #[serde(rename_all = "camelCase")]
 pub(crate) struct TraceResponse {
     pub trace_recording: TraceRecording,
+    /// The filters that probably do not match what was meant.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
+}
+
+impl From<TraceRecording> for TraceResponse {
+    fn from(trace_recording: TraceRecording) -> Self {
+        let filters = trace_recording.client_id_filters.iter();
+        let filters = filters.chain(&trace_recording.topic_filters);
+        Self {
+            warnings: filters.filter_map(TraceFilter::warning).collect(),
+            trace_recording,
+        }
+    }
+}
+
+impl TraceFilter {
+    /// Warns of the wildcards of other searches, which a regular expression takes for something else.
+    fn warning(&self) -> Option<String> {
+        let regex = self.regex.as_str();
+        let is_glob = |(at, _): (usize, &str)| {
+            let mut before = regex[..at].chars().rev();
+            before.next().is_some_and(|c| !".)]}\\".contains(c)) && before.next() != Some('\\')
+        };
+        let advice = if regex.match_indices('*').any(is_glob) {
+            "* repeats the character before it; write .* for any text"
+        } else if regex.split('/').any(|level| matches!(level, "+" | "#")) {
+            "+ and # are no wildcards; write [^/]* for one level, and .* for the rest"
+        } else if regex.trim() != regex {
+            "its white space at the start or the end must match too"
+        } else {
+            return None;
+        };
+        Some(format!("{regex:?} is a regular expression, so {advice}"))
+    }
 }
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
@@ -119,4 +154,23 @@ pub(crate) struct TraceLine {
     pub(crate) node: String,
     /// The line of the node's file, without its time.
     pub(crate) text: String,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_filter_in_another_syntax_gets_a_warning() {
+        let warns = |regex: &str| {
+            let regex = regex.to_owned();
+            TraceFilter { regex }.warning().is_some()
+        };
+        for regex in ["glob-*", "a*b", "plant/#", "a/+/b", "car-5 "] {
+            assert!(warns(regex), "{regex}");
+        }
+        for regex in ["car-.*", r"car-\d*", "[a-z]*", "(ab)*", r"a\*", "a+/b"] {
+            assert!(!warns(regex), "{regex}");
+        }
+    }
 }

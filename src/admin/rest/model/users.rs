@@ -15,6 +15,9 @@ use super::Timestamp;
 pub struct User {
     pub name: String,
     pub roles: Vec<String>,
+    /// Those of `roles` that were deleted. They allow nothing, until a role gets the same id.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub deleted_roles: Vec<String>,
     pub enabled: bool,
     /// How it can prove its password: `PLAIN`, `SCRAM-SHA-256` and `SCRAM-SHA-512`. Empty without a password.
     pub mechanisms: Vec<Cow<'static, str>>,
@@ -76,6 +79,10 @@ pub(crate) struct UserRequest {
     #[schema(value_type = Option<Vec<String>>)]
     pub(crate) _mechanisms: Option<IgnoredAny>,
     /// Ignored too.
+    #[serde(rename = "deletedRoles")]
+    #[schema(value_type = Option<Vec<String>>)]
+    pub(crate) _deleted_roles: Option<IgnoredAny>,
+    /// Ignored too.
     #[serde(rename = "warnings")]
     #[schema(value_type = Option<Vec<String>>)]
     pub(crate) _warnings: Option<IgnoredAny>,
@@ -120,6 +127,12 @@ pub(crate) struct RoleRequest {
     #[serde(rename = "id")]
     #[schema(value_type = Option<String>)]
     _id: Option<IgnoredAny>,
+}
+
+#[derive(Debug, Serialize, ToSchema)]
+pub(crate) struct RoleUsage {
+    /// The number of users that have the role.
+    pub(crate) users: usize,
 }
 
 /// Its JSON is also the text of its record, and so a data format.

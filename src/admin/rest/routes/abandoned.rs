@@ -5,14 +5,14 @@ use actix_web::{HttpRequest, delete, get};
 use serde::Deserialize;
 use utoipa::IntoParams;
 
-use super::paging::Limit;
+use super::paging::{After, Counted, Limit, links};
 use super::{Answer, module};
 use crate::rest::model::AbandonedSessions;
 use crate::rest::{ApiError, Caller, Module, Params};
 use crate::service::{AbandonedSearch, Admin};
 
 const PATTERN_CHARS_MAX: usize = 256;
-const PARAMETERS: [&str; 4] = ["offlineSeconds", "clientId", "dryRun", "limit"];
+const PARAMETERS: [&str; 5] = ["offlineSeconds", "clientId", "upTo", "dryRun", "limit"];
 
 pub(super) fn routes() -> Module {
     module!(list_abandoned_sessions, delete_abandoned_sessions)
@@ -42,6 +42,8 @@ impl AbandonedQuery {
         Ok(AbandonedSearch {
             offline_s: self.offline_seconds,
             pattern,
+            up_to: None,
+            after: None,
             listed_max: limit.get()?,
         })
     }
@@ -58,19 +60,27 @@ struct DryRun {
 /// List abandoned sessions
 #[utoipa::path(
     tag = "Clients",
-    params(AbandonedQuery, Limit),
+    params(AbandonedQuery, Limit, After),
     responses((status = 200, description = "The sessions that DELETE would remove.", body = AbandonedSessions))
 )]
 #[get("/api/v1/mqtt/abandoned-sessions")]
 async fn list_abandoned_sessions(
+    request: HttpRequest,
     admin: Data<Admin>,
     query: Params<AbandonedQuery>,
     limit: Params<Limit>,
+    after: Params<After>,
 ) -> Answer<AbandonedSessions> {
-    admin
-        .abandoned_sessions(query.search(&limit)?, true)
-        .await
-        .map(Json)
+    let after = after.get()?;
+    let search = AbandonedSearch {
+        after: after.as_ref(),
+        ..query.search(&limit)?
+    };
+    let (sessions, next) = admin.abandoned_sessions(search, true).await?;
+    Ok(Json(AbandonedSessions {
+        links: links(&request, search.listed_max, next),
+        ..sessions
+    }))
 }
 
 /// Delete abandoned sessions
@@ -79,7 +89,7 @@ async fn list_abandoned_sessions(
 /// connects meanwhile is kept. An unknown parameter is refused. After an error, some sessions may be deleted already.
 #[utoipa::path(
     tag = "Clients",
-    params(AbandonedQuery, DryRun, Limit),
+    params(AbandonedQuery, Counted, DryRun, Limit),
     responses((status = 200, description = "The deleted sessions.", body = AbandonedSessions))
 )]
 #[delete("/api/v1/mqtt/abandoned-sessions")]
@@ -88,6 +98,7 @@ async fn delete_abandoned_sessions(
     admin: Data<Admin>,
     caller: Caller,
     query: Params<AbandonedQuery>,
+    counted: Params<Counted>,
     mode: Params<DryRun>,
     limit: Params<Limit>,
 ) -> Answer<AbandonedSessions> {
@@ -99,8 +110,12 @@ async fn delete_abandoned_sessions(
             format_args!("allowed are {}", PARAMETERS.join(", ")),
         ));
     }
-    let sessions = admin
-        .abandoned_sessions(query.search(&limit)?, mode.dry_run == Some(true))
+    let search = AbandonedSearch {
+        up_to: counted.up_to,
+        ..query.search(&limit)?
+    };
+    let (sessions, _) = admin
+        .abandoned_sessions(search, mode.dry_run == Some(true))
         .await?;
     caller.note(match sessions.total {
         _ if sessions.dry_run => "dry run".to_owned(),

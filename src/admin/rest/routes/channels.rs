@@ -2,17 +2,19 @@
 
 use std::sync::Arc;
 
+use actix_web::http::StatusCode;
 use actix_web::web::{Data, Json, Path};
-use actix_web::{HttpRequest, HttpResponse, delete, get, post};
+use actix_web::{HttpRequest, HttpResponse, ResponseError, delete, get, post};
 use futures_util::future::BoxFuture;
 use serde::Deserialize;
 use utoipa::IntoParams;
 
-use super::paging::{After, Limit, Preview, page};
+use super::paging::{After, Counted, Limit, Preview, page};
 use super::queues::{PeekQuery, removed};
 use super::{Answer, module, no_content};
 use crate::rest::model::{
     Channel, ChannelMessage, ChannelResponse, ChannelType, NewChannel, Page, Removed, Returned,
+    Selection, UpTo,
 };
 use crate::rest::{ApiError, Body, Caller, Module, Params};
 use crate::service::{Cursor, Listing};
@@ -43,11 +45,16 @@ pub trait ChannelAdmin: Send + Sync + 'static {
         max: usize,
         payload_bytes_max: usize,
     ) -> Pending<'a, Vec<ChannelMessage>>;
-    /// Moves a queue's messages to the queue `to`, or else each to the one that it came from.
-    /// Returns their number.
-    fn send_back<'a>(&'a self, name: &'a str, to: Option<&'a str>) -> Pending<'a, usize>;
-    /// Empties a queue, and returns the number of messages.
-    fn purge<'a>(&'a self, name: &'a str) -> Pending<'a, usize>;
+    /// Moves a queue's waiting messages before a sequence to the queue `to`, or else each to the
+    /// one that it came from. Returns their number.
+    fn send_back<'a>(
+        &'a self,
+        name: &'a str,
+        to: Option<&'a str>,
+        before: u64,
+    ) -> Pending<'a, usize>;
+    /// Removes a queue's waiting messages before a sequence, and returns their number.
+    fn purge<'a>(&'a self, name: &'a str, before: u64) -> Pending<'a, usize>;
 }
 
 type Channels = Data<dyn ChannelAdmin>;
@@ -67,6 +74,7 @@ pub(in crate::rest) fn handlers() -> Module {
         get_channel,
         delete_channel,
         peek_channel,
+        count_channel,
         purge_channel,
         return_messages
     )
@@ -90,6 +98,27 @@ struct ChannelPath {
     #[param(inline)]
     kind: ChannelType,
     name: String,
+}
+
+/// MQTT clients write a channel's dots as slashes, and cannot reach a channel with a slash in its
+/// name. So a slash stands for a dot, unless a gRPC client has created such a channel.
+async fn meant_name(
+    channels: &Channels,
+    kind: ChannelType,
+    typed: &str,
+) -> Result<String, ApiError> {
+    let name = typed.trim();
+    match channels.show(kind, name).await {
+        Ok(_) => Ok(name.to_owned()),
+        Err(error) if error.status_code() == StatusCode::NOT_FOUND => Ok(name.replace('/', ".")),
+        Err(error) => Err(error),
+    }
+}
+
+impl Counted {
+    fn before_sequence(&self) -> u64 {
+        self.up_to.map_or(u64::MAX, |counted| counted.next_seq)
+    }
 }
 
 /// List channels
@@ -152,7 +181,7 @@ async fn list_channels(
 
 /// Create a channel
 ///
-/// Creating one that exists changes nothing.
+/// Creating one that exists changes nothing. A slash in the name of a new one stands for a dot, as in MQTT topics.
 #[utoipa::path(
     tag = "KubeMQ channels",
     request_body = NewChannel,
@@ -168,9 +197,10 @@ async fn create_channel(
     new: Body<NewChannel>,
 ) -> Result<HttpResponse, ApiError> {
     caller.note(serde_json::to_string(&new.0).unwrap_or_default());
-    channels.create(new.kind, &new.name).await?;
+    let name = meant_name(&channels, new.kind, &new.name).await?;
+    channels.create(new.kind, &name).await?;
     Ok(HttpResponse::Created().json(ChannelResponse {
-        channel: channels.show(new.kind, &new.name).await?,
+        channel: channels.show(new.kind, &name).await?,
     }))
 }
 
@@ -236,10 +266,30 @@ async fn peek_channel(
     Ok(page(&request, limit, Listing { items, next }))
 }
 
-/// Purge a queue
+/// Count the waiting messages of a queue
 #[utoipa::path(
     tag = "KubeMQ channels",
     params(ChannelPath),
+    responses((status = 200, description = "Without those that are delayed or in flight.", body = Selection))
+)]
+#[get("/api/v1/kubemq/channels/{type}/{name}/messages/count")]
+async fn count_channel(channels: Channels, path: Path<ChannelPath>) -> Answer<Selection> {
+    let channel = channels.show(path.kind, &path.name).await?;
+    Ok(Json(Selection {
+        count: usize::try_from(channel.waiting).unwrap_or(usize::MAX),
+        up_to: UpTo {
+            next_seq: channel.last_sequence + 1,
+            ..UpTo::default()
+        },
+    }))
+}
+
+/// Purge a queue
+///
+/// As in KubeMQ, messages that are delayed or in flight stay.
+#[utoipa::path(
+    tag = "KubeMQ channels",
+    params(ChannelPath, Counted),
     responses((status = 200, description = "The number of messages.", body = Removed))
 )]
 #[delete("/api/v1/kubemq/channels/{type}/{name}/messages")]
@@ -247,6 +297,7 @@ async fn purge_channel(
     channels: Channels,
     caller: Caller,
     path: Path<ChannelPath>,
+    counted: Params<Counted>,
 ) -> Answer<Removed> {
     if path.kind != ChannelType::Queues {
         return Err(ApiError::invalid_path(
@@ -254,13 +305,14 @@ async fn purge_channel(
             "only queues can be purged; delete a store instead",
         ));
     }
-    Ok(removed(&caller, channels.purge(&path.name).await?))
+    let purged = channels.purge(&path.name, counted.before_sequence());
+    Ok(removed(&caller, purged.await?))
 }
 
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 struct ReturnQuery {
-    /// The queue that gets all messages.
+    /// The queue that gets all messages. A slash stands for a dot, unless a queue has exactly this name.
     to: Option<String>,
 }
 
@@ -270,7 +322,7 @@ struct ReturnQuery {
 /// sent back has no limit on its deliveries, so it does not become a dead letter again.
 #[utoipa::path(
     tag = "KubeMQ channels",
-    params(ChannelPath, ReturnQuery),
+    params(ChannelPath, ReturnQuery, Counted),
     responses((status = 200, description = "The number of messages.", body = Returned))
 )]
 #[post("/api/v1/kubemq/channels/{type}/{name}/return")]
@@ -279,6 +331,7 @@ async fn return_messages(
     caller: Caller,
     path: Path<ChannelPath>,
     query: Params<ReturnQuery>,
+    counted: Params<Counted>,
 ) -> Answer<Returned> {
     if path.kind != ChannelType::Queues {
         return Err(ApiError::invalid_path(
@@ -286,9 +339,15 @@ async fn return_messages(
             "only the messages of a queue can be sent back",
         ));
     }
+    let typed = query.to.as_deref().filter(|to| !to.is_empty());
+    let to = match typed {
+        Some(typed) => Some(meant_name(&channels, path.kind, typed).await?),
+        None => None,
+    };
     let returned = channels
-        .send_back(&path.name, query.to.as_deref().filter(|to| !to.is_empty()))
+        .send_back(&path.name, to.as_deref(), counted.before_sequence())
         .await?;
     caller.note(format!("sent {returned} messages back"));
-    Ok(Json(Returned { returned }))
+    let to = to.filter(|to| Some(to.as_str()) != typed);
+    Ok(Json(Returned { returned, to }))
 }

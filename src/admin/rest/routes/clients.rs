@@ -7,7 +7,7 @@ use serde::Deserialize;
 use troupemq_server::actor::auth::authorizer::Selector;
 use utoipa::IntoParams;
 
-use super::paging::{After, LIMIT_MAX, Limit, page, within};
+use super::paging::{After, LIMIT_MAX, Limit, links, page, within};
 use super::{Answer, module, no_content};
 use crate::rest::model::{
     CheckRequest, CheckResponse, ClientItem, ClientResponse, ClientSubscription,
@@ -15,7 +15,9 @@ use crate::rest::model::{
     NewSubscription, Page, Reauthorized, Subscription,
 };
 use crate::rest::{ApiError, Body, Caller, Module, Params};
-use crate::service::{Admin, ClientSearch, FindingSearch, Listing, parse_network};
+use crate::service::{
+    Admin, ClientSearch, FindingOrder, FindingPage, FindingSearch, Listing, parse_network,
+};
 
 const LIMIT_MIN: usize = 50;
 const LIMIT_DEFAULT: usize = 500;
@@ -46,7 +48,7 @@ struct ClientQuery {
     /// The most clients to return. The default is 500.
     #[param(minimum = 50, maximum = 2500)]
     limit: Option<usize>,
-    /// A part of the client id.
+    /// A part of the client id, in any case.
     client_id: Option<String>,
     /// Another spelling of `clientId`, which takes precedence.
     clientid: Option<String>,
@@ -73,11 +75,13 @@ struct ClientQuery {
 struct FindingQuery {
     #[param(inline)]
     kind: Option<FindingKind>,
-    /// A part of the client id.
+    /// A part of the client id, in any case.
     client_id: Option<String>,
     /// Leaves out the findings that have not occurred for this long.
     #[param(format = Int64, maximum = 4294967295u32)]
     within_seconds: Option<u32>,
+    #[param(inline)]
+    sort: Option<FindingOrder>,
 }
 
 #[derive(Debug, Deserialize, IntoParams)]
@@ -204,24 +208,39 @@ async fn get_totals(admin: Data<Admin>) -> Answer<ListTotals> {
 /// List the clients that have findings
 ///
 /// It includes ids that were refused, and answers without a majority.
-#[utoipa::path(tag = "Clients", params(FindingQuery, Limit), responses((status = 200, description = "The clients.", body = FindingList)))]
+#[utoipa::path(tag = "Clients", params(FindingQuery, Limit, After), responses((status = 200, description = "The clients.", body = FindingList)))]
 #[get("/api/v1/mqtt/findings")]
 async fn list_findings(
+    request: HttpRequest,
     admin: Data<Admin>,
     query: Params<FindingQuery>,
     limit: Params<Limit>,
+    after: Params<After>,
 ) -> Answer<FindingList> {
     let FindingQuery {
         kind,
         client_id,
         within_seconds,
+        sort,
     } = query.0;
     let search = FindingSearch {
         client_id: client_id.unwrap_or_default(),
         within_s: within_seconds,
         is_for_overview: false,
     };
-    Ok(Json(admin.finding_list(search, kind, limit.get()?).await))
+    let limit = limit.get()?;
+    let after = after.get()?.map(|cursor| cursor.key(|_| Vec::new()));
+    let page = FindingPage {
+        kind,
+        order: sort.unwrap_or_default(),
+        after: after.transpose()?.map(String::from),
+        limit,
+    };
+    let (list, next) = admin.finding_list(search, page).await;
+    Ok(Json(FindingList {
+        links: links(&request, limit, next),
+        ..list
+    }))
 }
 
 /// Show a client

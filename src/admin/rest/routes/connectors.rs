@@ -5,10 +5,10 @@ use actix_web::{HttpRequest, delete, get, post};
 use serde::Deserialize;
 use utoipa::IntoParams;
 
-use super::paging::{After, Limit, Preview, page};
+use super::paging::{After, Counted, Limit, Preview, page};
 use super::queues::{PeekQuery, removed};
 use super::{Answer, module};
-use crate::rest::model::{Connector, MessageView, Page, Removed, ReplayResult};
+use crate::rest::model::{Connector, MessageView, Page, Removed, ReplayResult, Selection};
 use crate::rest::{Caller, Module, Params};
 use crate::service::Admin;
 
@@ -16,8 +16,10 @@ pub(super) fn routes() -> Module {
     module!(
         list_connectors,
         peek_connector,
+        count_connector,
         purge_connector,
         peek_dead_letters,
+        count_dead_letters,
         purge_dead_letters,
         replay_dead_letters
     )
@@ -64,17 +66,28 @@ async fn peek_connector(
     ))
 }
 
+/// Count a connector's queued messages
+#[utoipa::path(tag = "Connectors", responses((status = 200, description = "It includes those that are being written.", body = Selection)))]
+#[get("/api/v1/connectors/{name}/queue/count")]
+async fn count_connector(admin: Data<Admin>, name: Path<String>) -> Answer<Selection> {
+    admin.count_connector(&name).await.map(Json)
+}
+
 /// Purge a connector's queue
 ///
 /// The messages are reported on `$dropped`.
-#[utoipa::path(tag = "Connectors", responses((status = 200, description = "The number of messages.", body = Removed)))]
+#[utoipa::path(tag = "Connectors", params(Counted), responses((status = 200, description = "The number of messages.", body = Removed)))]
 #[delete("/api/v1/connectors/{name}/queue")]
 async fn purge_connector(
     admin: Data<Admin>,
     caller: Caller,
     name: Path<String>,
+    counted: Params<Counted>,
 ) -> Answer<Removed> {
-    Ok(removed(&caller, admin.purge_connector(&name).await?))
+    Ok(removed(
+        &caller,
+        admin.purge_connector(&name, counted.up_to).await?,
+    ))
 }
 
 /// Show a connector's dead letters
@@ -101,18 +114,29 @@ async fn peek_dead_letters(
     Ok(page(&request, limit, listing.await?))
 }
 
+/// Count a connector's dead letters
+#[utoipa::path(tag = "Connectors", responses((status = 200, description = "The number.", body = Selection)))]
+#[get("/api/v1/connectors/{name}/dead-letters/count")]
+async fn count_dead_letters(admin: Data<Admin>, name: Path<String>) -> Answer<Selection> {
+    match admin.dead_letters_of(&name)? {
+        Some(queue) => admin.count_connector(&queue).await.map(Json),
+        None => Ok(Json(Selection::default())),
+    }
+}
+
 /// Purge a connector's dead letters
 ///
 /// The messages are reported on `$dropped`.
-#[utoipa::path(tag = "Connectors", responses((status = 200, description = "The number of messages.", body = Removed)))]
+#[utoipa::path(tag = "Connectors", params(Counted), responses((status = 200, description = "The number of messages.", body = Removed)))]
 #[delete("/api/v1/connectors/{name}/dead-letters")]
 async fn purge_dead_letters(
     admin: Data<Admin>,
     caller: Caller,
     name: Path<String>,
+    counted: Params<Counted>,
 ) -> Answer<Removed> {
     let messages = match admin.dead_letters_of(&name)? {
-        Some(queue) => admin.purge_connector(&queue).await?,
+        Some(queue) => admin.purge_connector(&queue, counted.up_to).await?,
         None => 0,
     };
     Ok(removed(&caller, messages))
@@ -121,7 +145,7 @@ async fn purge_dead_letters(
 /// Replay a connector's dead letters
 ///
 /// Writes them to the other system again, and deletes those that it accepts. Repeat the request with the `cursor` of the response
-/// until that is null.
+/// until that is null. The replay goes on only during a request.
 #[utoipa::path(
     tag = "Connectors",
     params(ReplayQuery),
@@ -135,12 +159,12 @@ async fn replay_dead_letters(
     query: Params<ReplayQuery>,
 ) -> Answer<ReplayResult> {
     let done = admin.replay_dead_letters(&name, query.cursor).await?;
-    caller.note(format!("{} replayed, {} remain", done.stored, done.refused));
-    let cursor = done.next.map(|next| next.to_string());
-    Ok(Json(ReplayResult {
-        replayed: done.stored,
-        refused: done.refused,
-        last_error: done.last_error,
-        cursor,
-    }))
+    let remaining = done.remaining.map(|count| format!(", {count} remain"));
+    caller.note(format!(
+        "{} replayed, {} refused{}",
+        done.replayed,
+        done.refused,
+        remaining.unwrap_or_default()
+    ));
+    Ok(Json(done))
 }

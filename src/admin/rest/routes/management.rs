@@ -1,15 +1,17 @@
 //! Diagnostic archives, the log level and the audit log.
 
 use actix_web::web::{Data, Json, Path};
-use actix_web::{HttpResponse, get, post, put};
+use actix_web::{HttpRequest, HttpResponse, get, post, put};
+use serde::Deserialize;
+use utoipa::IntoParams;
 
-use super::paging::Limit;
+use super::paging::{After, Limit, links};
 use super::{Answer, ZipFile, module};
 use crate::rest::model::{
     AuditItem, DiagnosticArchive, DiagnosticArchiveResponse, LogLevel, LogLevelRequest, Page,
 };
 use crate::rest::{ApiError, Body, Caller, Module, Operator, Params, audit_sentence};
-use crate::service::Admin;
+use crate::service::{Admin, Listing};
 
 type LogLevelBody = Body<LogLevelRequest, 4096>;
 
@@ -89,19 +91,35 @@ async fn set_log_level(
         .map(Json)
 }
 
-/// Show the latest entries of all nodes' audit logs
-#[utoipa::path(tag = "Access", params(Limit), responses((status = 200, description = "Newest first.", body = Page<AuditItem>)))]
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+struct AuditQuery {
+    /// `false` leaves out successful logins and logouts, and reads of the audit log.
+    logins: Option<bool>,
+}
+
+/// List the entries of all nodes' audit logs
+///
+/// A page has at most 1,000.
+#[utoipa::path(
+    tag = "Access",
+    params(AuditQuery, Limit, After),
+    responses((status = 200, description = "Newest first.", body = Page<AuditItem>))
+)]
 #[get("/api/v1/management/audit-log")]
 async fn list_audit_entries(
+    request: HttpRequest,
     admin: Data<Admin>,
     _operator: Operator,
+    query: Params<AuditQuery>,
     limit: Params<Limit>,
+    after: Params<After>,
 ) -> Answer<Page<AuditItem>> {
-    let Page {
-        items,
-        links,
-        missing_nodes,
-    } = admin.audit_log(limit.get()?).await;
+    let limit = limit.get()?;
+    let with_logins = query.logins != Some(false);
+    let (Listing { items, next }, missing_nodes) = admin
+        .audit_log(with_logins, after.get()?.as_ref(), limit)
+        .await?;
     let items = items
         .into_iter()
         .map(|entry| AuditItem {
@@ -111,7 +129,7 @@ async fn list_audit_entries(
         .collect();
     Ok(Json(Page {
         items,
-        links,
+        links: links(&request, limit, next),
         missing_nodes,
     }))
 }

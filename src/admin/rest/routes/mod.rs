@@ -22,11 +22,13 @@ mod traces;
 mod users;
 
 use actix_web::HttpResponse;
-use actix_web::http::header::ContentDisposition;
+use actix_web::http::header::{ContentDisposition, ETag, EntityTag};
 use actix_web::web::Json;
+use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::{ApiError, Module};
+use super::model::Role;
+use super::{ApiError, Caller, Module};
 
 type Answer<T> = Result<Json<T>, ApiError>;
 
@@ -73,6 +75,16 @@ impl ZipFile {
             .insert_header(attachment)
             .body(self.0)
     }
+}
+
+/// Only an operator gets the tag. That of a user is derived from its password hash too, so a viewer
+/// could test guesses of an unsalted one.
+fn with_tag(caller: &Caller, body: &impl Serialize, tag: Option<EntityTag>) -> HttpResponse {
+    let mut response = HttpResponse::Ok();
+    if let Some(tag) = tag.filter(|_| caller.role == Role::Operator) {
+        response.insert_header(ETag(tag));
+    }
+    response.json(body)
 }
 
 fn no_content() -> HttpResponse {

@@ -1,4 +1,4 @@
-//! The parameters and links of paged lists.
+//! The parameters and links of paged lists, and the bound of a selection.
 
 use std::ops::RangeInclusive;
 
@@ -8,7 +8,7 @@ use serde::Deserialize;
 use utoipa::IntoParams;
 
 use crate::rest::ApiError;
-use crate::rest::model::{Links, Page};
+use crate::rest::model::{Links, Page, UpTo};
 use crate::service::{Cursor, Listing};
 
 pub const LIMIT_MAX: usize = 2500;
@@ -66,6 +66,15 @@ impl Preview {
     }
 }
 
+#[derive(Debug, Deserialize, IntoParams)]
+#[serde(rename_all = "camelCase")]
+#[into_params(parameter_in = Query)]
+pub(super) struct Counted {
+    /// The `upTo` of an earlier count. The items that were not counted then stay.
+    #[param(value_type = Option<String>)]
+    pub(super) up_to: Option<UpTo>,
+}
+
 pub(super) fn within(
     name: &str,
     value: usize,
@@ -80,25 +89,26 @@ pub(super) fn within(
     ))
 }
 
-/// The link to the next page repeats the request's other parameters.
 pub fn page<T>(
     request: &HttpRequest,
     limit: usize,
     Listing { items, next }: Listing<T>,
 ) -> Json<Page<T>> {
-    let link = |cursor: Cursor| {
-        let others = request
-            .query_string()
-            .split('&')
-            .filter(|pair| !matches!(pair.split('=').next(), Some("" | "cursor" | "limit")));
-        let first = format!("{}?cursor={cursor}&limit={limit}", request.path());
-        Links {
-            next: others.fold(first, |link, pair| link + "&" + pair),
-        }
-    };
     Json(Page {
-        links: next.map(link),
+        links: links(request, limit, next),
         ..Page::of(items)
+    })
+}
+
+/// The link to the next page repeats the request's other parameters.
+pub(super) fn links(request: &HttpRequest, limit: usize, next: Option<Cursor>) -> Option<Links> {
+    let first = format!("{}?cursor={}&limit={limit}", request.path(), next?);
+    let others = request
+        .query_string()
+        .split('&')
+        .filter(|pair| !matches!(pair.split('=').next(), Some("" | "cursor" | "limit")));
+    Some(Links {
+        next: others.fold(first, |link, pair| link + "&" + pair),
     })
 }
 

@@ -4,10 +4,11 @@ use actix_web::web::{Data, Json, Path};
 use actix_web::{HttpRequest, delete, get};
 use troupemq_mqtt::GroupId;
 
-use super::paging::{After, Limit, Preview, page};
+use super::paging::{After, Counted, Limit, Preview, page};
 use super::{Answer, module};
 use crate::rest::model::{
-    MessageView, Page, QueueItem, Removed, SharedSubscription, SharedSubscriptionResponse,
+    MessageView, Page, QueueItem, Removed, Selection, SharedSubscription,
+    SharedSubscriptionResponse,
 };
 use crate::rest::{AdminSocket, ApiError, Caller, Module, Params};
 use crate::service::{Admin, QueueOwner, group_id};
@@ -16,10 +17,12 @@ pub(super) fn routes() -> Module {
     module!(
         list_queues,
         peek_client_queue,
+        count_client_queue,
         purge_client_queue,
         list_shared,
         get_shared,
         peek_shared_queue,
+        count_shared_queue,
         purge_shared_queue
     )
 }
@@ -44,7 +47,7 @@ async fn list_queues(
 
 /// Show a client's queued messages
 ///
-/// They stay in the queue. The last page ends with the oldest messages of the connection's in-memory queue.
+/// They stay in the queue. Those of the connection's in-memory queue follow the stored ones.
 #[utoipa::path(
     tag = "Queues",
     params(Limit, After, Preview),
@@ -66,22 +69,27 @@ async fn peek_client_queue(
     .await
 }
 
+/// Count a client's queued messages
+#[utoipa::path(tag = "Queues", responses((status = 200, description = "It includes those in flight.", body = Selection)))]
+#[get("/api/v1/mqtt/clients/{clientId}/queue/count")]
+async fn count_client_queue(admin: Data<Admin>, id: Path<String>) -> Answer<Selection> {
+    let owner = QueueOwner::Client(id.into_inner().into());
+    admin.count_queue(&owner).await.map(Json)
+}
+
 /// Purge a client's queue
 ///
-/// Messages that may be in flight stay. The others are not reported on `$dropped`.
-#[utoipa::path(tag = "Queues", responses((status = 200, description = "The number of messages.", body = Removed)))]
+/// Messages in flight stay. The others are not reported on `$dropped`.
+#[utoipa::path(tag = "Queues", params(Counted), responses((status = 200, description = "The number of messages.", body = Removed)))]
 #[delete("/api/v1/mqtt/clients/{clientId}/queue")]
 async fn purge_client_queue(
     admin: Data<Admin>,
     caller: Caller,
     id: Path<String>,
+    counted: Params<Counted>,
 ) -> Answer<Removed> {
-    Ok(removed(
-        &caller,
-        admin
-            .purge(&QueueOwner::Client(id.into_inner().into()))
-            .await?,
-    ))
+    let owner = QueueOwner::Client(id.into_inner().into());
+    Ok(removed(&caller, admin.purge(&owner, counted.up_to).await?))
 }
 
 /// List shared subscriptions
@@ -135,20 +143,31 @@ async fn peek_shared_queue(
     peek(&request, &admin, QueueOwner::Group(group(&id)?), query).await
 }
 
+/// Count a shared subscription's queued messages
+#[utoipa::path(tag = "Shared subscriptions", responses((status = 200, description = "It includes those in flight.", body = Selection)))]
+#[get("/api/v1/mqtt/shared-subscriptions/{id}/queue/count")]
+async fn count_shared_queue(admin: Data<Admin>, id: Path<String>) -> Answer<Selection> {
+    let owner = QueueOwner::Group(group(&id)?);
+    admin.count_queue(&owner).await.map(Json)
+}
+
 /// Purge a shared subscription's queue
 ///
-/// Messages that are reserved for connected members stay. The others are not reported on `$dropped`.
-#[utoipa::path(tag = "Shared subscriptions", responses((status = 200, description = "The number of messages.", body = Removed)))]
+/// Messages that a member has in flight stay. The others are not reported on `$dropped`.
+#[utoipa::path(
+    tag = "Shared subscriptions",
+    params(Counted),
+    responses((status = 200, description = "The number of messages.", body = Removed))
+)]
 #[delete("/api/v1/mqtt/shared-subscriptions/{id}/queue")]
 async fn purge_shared_queue(
     admin: Data<Admin>,
     caller: Caller,
     id: Path<String>,
+    counted: Params<Counted>,
 ) -> Answer<Removed> {
-    Ok(removed(
-        &caller,
-        admin.purge(&QueueOwner::Group(group(&id)?)).await?,
-    ))
+    let owner = QueueOwner::Group(group(&id)?);
+    Ok(removed(&caller, admin.purge(&owner, counted.up_to).await?))
 }
 
 pub(super) type PeekQuery = (Params<Limit>, Params<After>, Params<Preview>);

@@ -1,16 +1,18 @@
 //! Retained messages, and publishing.
 
-use actix_web::web::{Data, Json, Path};
+use actix_web::http::header::{ContentDisposition, ContentType};
+use actix_web::web::{Bytes, Data, Json, Path};
 use actix_web::{HttpRequest, HttpResponse, delete, get, post};
 use serde::Deserialize;
 use troupemq_mqtt::{topic_filter, topic_name};
-use utoipa::IntoParams;
+use utoipa::{IntoParams, ToSchema};
 
-use super::paging::{After, Limit, PAYLOAD_BYTES_MAX, Preview, page};
+use super::paging::{After, Counted, Limit, PAYLOAD_BYTES_MAX, Preview, page};
 use super::queues::removed;
 use super::{Answer, module, no_content};
 use crate::rest::model::{
-    MessageResponse, MessageView, Page, PublishRequest, PublishResponse, Removed, TopicLevel,
+    MessageResponse, MessageView, Page, PublishRequest, PublishResponse, Removed, Selection,
+    TopicLevel,
 };
 use crate::rest::{ApiError, Body, Caller, Module, Params};
 use crate::service::Admin;
@@ -21,7 +23,9 @@ const NOT_A_FILTER: &str = "a topic filter must not be empty, + and # must be wh
 pub(super) fn routes() -> Module {
     module!(
         list_retained,
+        count_retained,
         delete_matching_retained,
+        download_retained_payload,
         list_retained_levels,
         get_retained,
         delete_retained,
@@ -50,6 +54,17 @@ struct TreeQuery {
     parent: Option<String>,
 }
 
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+struct TopicQuery {
+    topic: String,
+}
+
+/// The bytes of a payload.
+#[derive(ToSchema)]
+#[schema(value_type = String, format = Binary)]
+struct RawPayload(Bytes);
+
 /// List retained messages
 #[utoipa::path(
     tag = "Retained messages",
@@ -77,12 +92,49 @@ async fn list_retained(
     ))
 }
 
+/// Count the retained messages that match a filter
+#[utoipa::path(
+    tag = "Retained messages",
+    params(ListQuery),
+    responses((status = 200, description = "The number of messages.", body = Selection))
+)]
+#[get("/api/v1/mqtt/retained-count")]
+async fn count_retained(admin: Data<Admin>, query: Params<ListQuery>) -> Answer<Selection> {
+    let filter = query.filter.as_deref().unwrap_or("#");
+    check_filter("filter", filter)?;
+    admin.count_retained(filter).await.map(Json)
+}
+
+/// Download the whole payload of a retained message
+#[utoipa::path(
+    tag = "Retained messages",
+    params(TopicQuery),
+    responses(
+        (status = 200, description = "The payload.", body = RawPayload, content_type = "application/octet-stream"),
+        (status = 404, description = "The topic has no retained message.")
+    )
+)]
+#[get("/api/v1/mqtt/retained-payload")]
+async fn download_retained_payload(
+    admin: Data<Admin>,
+    query: Params<TopicQuery>,
+) -> Result<HttpResponse, ApiError> {
+    if !topic_name::is_valid(&query.topic) {
+        return Err(ApiError::invalid_query("topic", NOT_A_TOPIC));
+    }
+    let payload = RawPayload(admin.retained_message(&query.topic)?.payload.clone());
+    Ok(HttpResponse::Ok()
+        .content_type(ContentType::octet_stream())
+        .insert_header(ContentDisposition::attachment("payload.bin"))
+        .body(payload.0))
+}
+
 /// Delete the retained messages that match a filter
 ///
 /// Subscribers are not notified.
 #[utoipa::path(
     tag = "Retained messages",
-    params(DeleteQuery),
+    params(DeleteQuery, Counted),
     responses((status = 200, description = "The number of messages.", body = Removed))
 )]
 #[delete("/api/v1/mqtt/retained")]
@@ -90,11 +142,12 @@ async fn delete_matching_retained(
     admin: Data<Admin>,
     caller: Caller,
     query: Params<DeleteQuery>,
+    counted: Params<Counted>,
 ) -> Answer<Removed> {
     check_filter("filter", &query.filter)?;
     Ok(removed(
         &caller,
-        admin.delete_retained(&query.filter).await?,
+        admin.delete_retained(&query.filter, counted.up_to).await?,
     ))
 }
 
@@ -147,7 +200,7 @@ async fn delete_retained(
     admin: Data<Admin>,
     topic: Path<String>,
 ) -> Result<HttpResponse, ApiError> {
-    match admin.delete_retained(check_topic(&topic)?).await? {
+    match admin.delete_retained(check_topic(&topic)?, None).await? {
         0 => Err(ApiError::not_found(topic.as_str())),
         _ => Ok(no_content()),
     }

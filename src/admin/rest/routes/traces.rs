@@ -45,18 +45,15 @@ async fn create_trace(
     body: Body<NewTraceRequest>,
 ) -> Result<HttpResponse, ApiError> {
     caller.note(serde_json::to_string(&body.trace_recording).unwrap_or_default());
-    Ok(HttpResponse::Created().json(TraceResponse {
-        trace_recording: admin.create_trace(body.0.trace_recording).await?,
-    }))
+    let recording = admin.create_trace(body.0.trace_recording).await?;
+    Ok(HttpResponse::Created().json(TraceResponse::from(recording)))
 }
 
 /// Show a trace recording
 #[utoipa::path(tag = "Trace recordings", responses((status = 200, description = "The recording.", body = TraceResponse)))]
 #[get("/api/v1/management/trace-recordings/{name}")]
 async fn get_trace(admin: Data<Admin>, name: Path<String>) -> Answer<TraceResponse> {
-    Ok(Json(TraceResponse {
-        trace_recording: admin.trace(&name)?,
-    }))
+    Ok(Json(admin.trace(&name)?.into()))
 }
 
 /// Stop a trace recording
@@ -76,9 +73,7 @@ async fn stop_trace(
             "The field 'state' can only be changed to STOPPED",
         ));
     }
-    Ok(Json(TraceResponse {
-        trace_recording: admin.stop_trace(&name).await?,
-    }))
+    Ok(Json(admin.stop_trace(&name).await?.into()))
 }
 
 /// Delete a trace recording and its files

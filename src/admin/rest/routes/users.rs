@@ -11,10 +11,11 @@ use troupemq_config::rbac::PasswordType;
 use utoipa::IntoParams;
 
 use super::paging::{After, Limit, page};
-use super::{Answer, module, no_content};
+use super::{Answer, module, no_content, with_tag};
 use crate::rest::extract::read_body;
 use crate::rest::model::{
-    Import, Page, RevokedCertificate, RoleRequest, User, UserRequest, UserRole,
+    Import, Page, Precondition, RevokedCertificate, RoleRequest, RoleUsage, Tagged, User,
+    UserRequest, UserRole,
 };
 use crate::rest::{ApiError, Body, Caller, Module, Params};
 use crate::service::Admin;
@@ -33,6 +34,7 @@ pub(super) fn routes() -> Module {
         delete_user,
         list_roles,
         get_role,
+        get_role_usage,
         put_role,
         delete_role,
         list_revoked_certificates,
@@ -101,10 +103,19 @@ async fn list_users(
 }
 
 /// Show a user
-#[utoipa::path(tag = "Users", responses((status = 200, description = "The user, without its password or hash.", body = User)))]
+#[utoipa::path(
+    tag = "Users",
+    responses((status = 200, description = "The user, without its password or hash.", body = User,
+        headers(("ETag" = String, description = "For an operator."))))
+)]
 #[get("/api/v1/access/users/{name}")]
-async fn get_user(admin: Data<Admin>, name: Path<String>) -> Answer<User> {
-    admin.user(&name).await.map(Json)
+async fn get_user(
+    admin: Data<Admin>,
+    caller: Caller,
+    name: Path<String>,
+) -> Result<HttpResponse, ApiError> {
+    let Tagged(user, tag) = admin.user(&name).await?;
+    Ok(with_tag(&caller, &user, Some(tag)))
 }
 
 /// Add or change a user
@@ -112,16 +123,19 @@ async fn get_user(admin: Data<Admin>, name: Path<String>) -> Answer<User> {
 /// Its connections are closed if it is disabled, gets another password or other attributes, or may no longer use their client ids.
 #[utoipa::path(
     tag = "Users",
+    params(Precondition),
     request_body = UserRequest,
-    responses((status = 200, description = "The change holds on all serving nodes.", body = User))
+    responses((status = 200, description = "The change holds on all serving nodes.", body = User,
+        headers(("ETag" = String, description = "For an operator."))))
 )]
 #[put("/api/v1/access/users/{name}")]
 async fn put_user(
     admin: Data<Admin>,
     caller: Caller,
     name: Path<String>,
+    condition: Precondition,
     user: Body<UserRequest>,
-) -> Answer<User> {
+) -> Result<HttpResponse, ApiError> {
     let sets_password =
         user.password.is_some() || user.password_hash.is_some() || user.generate_password;
     let mut note = serde_json::json!({ "setsPassword": sets_password, "enabled": user.enabled, "roles": user.roles, "clientIds": user.client_ids });
@@ -129,16 +143,28 @@ async fn put_user(
         note["attributes"] = serde_json::json!(attributes);
     }
     caller.note(note.to_string());
-    admin.put_user(&name, user.0).await.map(Json)
+    let (Tagged(user, tag), changes) = admin.put_user(&name, user.0, &condition).await?;
+    if !changes.is_empty() {
+        note["changes"] = changes.into();
+        caller.note(note.to_string());
+    }
+    Ok(with_tag(&caller, &user, Some(tag)))
 }
 
 /// Delete a user
 ///
 /// Its connections are closed. Their sessions stay.
-#[utoipa::path(tag = "Users", responses((status = 204, description = "The user is deleted on all serving nodes.")))]
+#[utoipa::path(tag = "Users", params(Precondition), responses((status = 204, description = "The user is deleted on all serving nodes.")))]
 #[delete("/api/v1/access/users/{name}")]
-async fn delete_user(admin: Data<Admin>, name: Path<String>) -> Result<HttpResponse, ApiError> {
-    admin.delete_user(&name).await.map(|()| no_content())
+async fn delete_user(
+    admin: Data<Admin>,
+    name: Path<String>,
+    condition: Precondition,
+) -> Result<HttpResponse, ApiError> {
+    admin
+        .delete_user(&name, &condition)
+        .await
+        .map(|()| no_content())
 }
 
 /// List roles
@@ -160,10 +186,26 @@ async fn list_roles(
 }
 
 /// Show a role
-#[utoipa::path(tag = "Users", responses((status = 200, description = "The role.", body = UserRole)))]
+#[utoipa::path(
+    tag = "Users",
+    responses((status = 200, description = "The role.", body = UserRole, headers(("ETag" = String, description = "For an operator."))))
+)]
 #[get("/api/v1/access/roles/{id}")]
-async fn get_role(admin: Data<Admin>, id: Path<String>) -> Answer<UserRole> {
-    admin.role(&id).await.map(Json)
+async fn get_role(
+    admin: Data<Admin>,
+    caller: Caller,
+    id: Path<String>,
+) -> Result<HttpResponse, ApiError> {
+    let Tagged(role, tag) = admin.role(&id).await?;
+    Ok(with_tag(&caller, &role, Some(tag)))
+}
+
+/// Count the users of a role
+#[utoipa::path(tag = "Users", responses((status = 200, description = "The number.", body = RoleUsage)))]
+#[get("/api/v1/access/roles/{id}/usage")]
+async fn get_role_usage(admin: Data<Admin>, id: Path<String>) -> Answer<RoleUsage> {
+    let users = admin.users_with_role(&id).await?;
+    Ok(Json(RoleUsage { users }))
 }
 
 /// Add or replace a role
@@ -171,31 +213,42 @@ async fn get_role(admin: Data<Admin>, id: Path<String>) -> Answer<UserRole> {
 /// Subscriptions that it no longer allows are removed.
 #[utoipa::path(
     tag = "Users",
+    params(Precondition),
     request_body = RoleRequest,
-    responses((status = 200, description = "The change holds on all serving nodes.", body = UserRole))
+    responses((status = 200, description = "The change holds on all serving nodes.", body = UserRole,
+        headers(("ETag" = String, description = "For an operator."))))
 )]
 #[put("/api/v1/access/roles/{id}")]
 async fn put_role(
     admin: Data<Admin>,
     caller: Caller,
     id: Path<String>,
+    condition: Precondition,
     role: Body<RoleRequest>,
-) -> Answer<UserRole> {
+) -> Result<HttpResponse, ApiError> {
     let permissions = role
         .permissions
         .iter()
         .map(|it| format!("{} {}", it.activity.as_deref().unwrap_or("ALL"), it.topic));
     caller.note(permissions.collect::<Vec<_>>().join(", "));
-    admin.put_role(&id, &role).await.map(Json)
+    let Tagged(role, tag) = admin.put_role(&id, &role, &condition).await?;
+    Ok(with_tag(&caller, &role, Some(tag)))
 }
 
 /// Delete a role
 ///
 /// Its users lose its permissions. They get those of a new role with the same id.
-#[utoipa::path(tag = "Users", responses((status = 204, description = "The role is deleted on all serving nodes.")))]
+#[utoipa::path(tag = "Users", params(Precondition), responses((status = 204, description = "The role is deleted on all serving nodes.")))]
 #[delete("/api/v1/access/roles/{id}")]
-async fn delete_role(admin: Data<Admin>, id: Path<String>) -> Result<HttpResponse, ApiError> {
-    admin.delete_role(&id).await.map(|()| no_content())
+async fn delete_role(
+    admin: Data<Admin>,
+    id: Path<String>,
+    condition: Precondition,
+) -> Result<HttpResponse, ApiError> {
+    admin
+        .delete_role(&id, &condition)
+        .await
+        .map(|()| no_content())
 }
 
 /// List revoked certificates

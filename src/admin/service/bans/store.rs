@@ -9,7 +9,7 @@ use troupemq_server::actor::auth::state::operator_bans::{MIGRATED_KEY, split_rec
 
 use super::{BanTarget, until_ms};
 use crate::rest::ApiError;
-use crate::rest::model::{Ban, Timestamp};
+use crate::rest::model::{Ban, Precondition, Timestamp};
 use crate::service::records::Record;
 use crate::service::{Admin, TICK};
 
@@ -21,6 +21,10 @@ type TableRecord = (Arc<str>, Arc<str>);
 pub(super) fn encode(ban: &Ban) -> Result<String, ApiError> {
     let json = serde_json::to_string(ban).map_err(ApiError::internal)?;
     Ok(format!("{} {json}", until_ms(ban)))
+}
+
+pub(super) fn decode(text: &str) -> Option<Ban> {
+    serde_json::from_str(split_record(text)?.1).ok()
 }
 
 fn is_active(text: &str, now: Timestamp) -> bool {
@@ -37,17 +41,25 @@ impl Admin {
         let now = Timestamp::now();
         self.ban_records(|text| is_active(text, now))
             .iter()
-            .filter_map(|(_, text)| serde_json::from_str(split_record(text)?.1).ok())
+            .filter_map(|(_, text)| decode(text))
             .collect()
     }
 
     pub(in crate::service) fn has_ban(&self, target: &BanTarget) -> bool {
-        let now = Timestamp::now();
-        if self.has_migrated_bans() {
-            matches!(self.access_record("", &target.key()), Ok(Some(text)) if is_active(&text, now))
+        self.ban_text(target).is_some()
+    }
+
+    /// The record of a target's ban, unless that has ended.
+    pub(super) fn ban_text(&self, target: &BanTarget) -> Option<Arc<str>> {
+        let text = if self.has_migrated_bans() {
+            self.access_record("", &target.key()).ok()??
         } else {
-            matches!(self.records.get(&target.key()), Some(Record::Ban(ban)) if until_ms(&ban) > now.0)
-        }
+            let Record::Ban(ban) = self.records.get(&target.key())? else {
+                return None;
+            };
+            encode(&ban).ok()?.into()
+        };
+        is_active(&text, Timestamp::now()).then_some(text)
     }
 
     /// The number of active bans of operators.
@@ -61,13 +73,18 @@ impl Admin {
     pub(super) async fn store_bans(
         &self,
         changes: BTreeMap<String, Option<&Ban>>,
+        condition: &Precondition,
     ) -> Result<(), ApiError> {
         self.check_current()?;
         self.wait_for_migration().await?;
         let mut stored = Vec::new();
         for (key, ban) in &changes {
             let text = ban.map(encode).transpose()?;
-            stored.push(self.change_access_record("", key, move |_| Ok(text.clone())));
+            let change = move |present: Option<&str>| {
+                let present = present.filter(|text| is_active(text, Timestamp::now()));
+                condition.check("The ban", present).map(|()| text.clone())
+            };
+            stored.push(self.change_access_record("", key, change));
         }
         try_join_all(stored).await.map(drop)
     }

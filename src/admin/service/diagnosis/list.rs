@@ -8,14 +8,15 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use troupemq_server::actor::findings::{self, Finding, Kind, Latest, ShownId};
+use utoipa::ToSchema;
 
 use super::text;
 use crate::rest::model::{
     ClientFinding, ClientItem, ClientWithFindings, FindingKind, FindingList, KindCount, Timestamp,
 };
-use crate::service::Admin;
 use crate::service::clients::is_internal;
 use crate::service::peers::{Request, TIMEOUT};
+use crate::service::{Admin, Cursor, typed_text};
 
 /// The most that one node sends for the list, and for the overview.
 const LIST_BYTES_MAX: usize = 3 * 1024 * 1024;
@@ -34,6 +35,47 @@ pub(crate) struct FindingSearch {
     pub(crate) client_id: String,
     pub(crate) within_s: Option<u32>,
     pub(crate) is_for_overview: bool,
+}
+
+/// The order of the clients. A client moves with each finding in the order `latest`, so the pages
+/// can miss it.
+#[derive(Debug, Clone, Copy, Default, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum FindingOrder {
+    #[default]
+    Latest,
+    ClientId,
+}
+
+impl FindingOrder {
+    fn key(self, id: &ShownId, findings: &[ClientFinding]) -> String {
+        match self {
+            Self::Latest => {
+                let last_ms = findings.iter().map(|it| it.last_at.0).max().unwrap_or(0);
+                format!("{:020}{}", u64::MAX - last_ms, id.text)
+            }
+            Self::ClientId => id.text.clone(),
+        }
+    }
+}
+
+/// The part of the list that is returned.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct FindingPage {
+    pub(crate) kind: Option<FindingKind>,
+    pub(crate) order: FindingOrder,
+    /// The key of the previous page's last client.
+    pub(crate) after: Option<String>,
+    pub(crate) limit: usize,
+}
+
+/// What one node contributes to the list.
+#[derive(Debug, Serialize, Deserialize)]
+pub(in crate::service) struct NodeFindings {
+    #[serde(flatten)]
+    latest: Latest,
+    /// Release 0.6.0 sends none.
+    started_at: Option<Timestamp>,
 }
 
 impl FindingSearch {
@@ -97,12 +139,12 @@ impl RecentFindings {
 }
 
 impl Admin {
+    /// Also returns the position of the next page.
     pub(crate) async fn finding_list(
         &self,
         search: FindingSearch,
-        kind: Option<FindingKind>,
-        limit: usize,
-    ) -> FindingList {
+        page: FindingPage,
+    ) -> (FindingList, Option<Cursor>) {
         let timeout = if search.is_for_overview {
             OVERVIEW_TIMEOUT
         } else {
@@ -110,14 +152,26 @@ impl Admin {
         };
         let request = Request::Findings(search.clone());
         let (all, survey) = tokio::join!(
-            self.ask_all_within::<Latest>(&request, timeout),
+            self.ask_all_within::<NodeFindings>(&request, timeout),
             self.surveys.get(timeout)
         );
-        let truncated = all.answers.iter().any(|(_, _, node)| node.is_truncated)
+        let truncated = all
+            .answers
+            .iter()
+            .any(|(_, _, node)| node.latest.is_truncated)
             || survey
                 .as_ref()
                 .is_none_or(|survey| survey.truncated.iter().any(|kind| search.wants(*kind)));
-        let evicted_clients = all.answers.iter().map(|(_, _, node)| node.evicted).sum();
+        let evicted_clients = all
+            .answers
+            .iter()
+            .map(|(_, _, node)| node.latest.evicted)
+            .sum();
+        let counted_since = all
+            .answers
+            .iter()
+            .filter_map(|(_, _, node)| node.started_at)
+            .max();
         let survey = survey.unwrap_or_default();
         let missing_nodes: BTreeSet<String> = all
             .missing
@@ -128,10 +182,13 @@ impl Admin {
         let mut clients = self.merge_by_client(
             all.answers
                 .into_iter()
-                .flat_map(|(_, _, node)| node.findings),
+                .flat_map(|(_, _, node)| node.latest.findings),
         );
+        for (id, findings) in &mut clients {
+            self.mark_partial_counts(&id.text, findings, counted_since);
+        }
         for (id, finding) in survey.by_kind.values().flatten() {
-            if search.wants(finding.kind) && id.text.contains(&search.client_id) {
+            if search.wants(finding.kind) && typed_text::contains(&id.text, &search.client_id) {
                 clients
                     .entry(id.clone())
                     .or_default()
@@ -145,27 +202,37 @@ impl Admin {
         }
         let kinds = count_kinds(&clients);
         keep(&mut clients, |finding| {
-            kind.is_none_or(|kind| kind == finding.kind)
+            page.kind.is_none_or(|kind| kind == finding.kind)
         });
 
-        let mut clients = Vec::from_iter(clients);
-        clients.sort_by_cached_key(|(_, findings)| {
-            Reverse(findings.iter().map(|finding| finding.last_at).max())
-        });
-        let item = |(id, findings): (ShownId, _)| ClientWithFindings {
+        let total = clients.len();
+        let keyed = clients
+            .into_iter()
+            .map(|(id, findings)| (page.order.key(&id, &findings), id, findings));
+        let is_later = |key: &String| page.after.as_ref().is_none_or(|after| key > after);
+        let mut clients: Vec<_> = keyed.filter(|(key, ..)| is_later(key)).collect();
+        clients.sort_by(|(one, ..), (other, ..)| one.cmp(other));
+        let has_more = clients.len() > page.limit;
+        clients.truncate(page.limit);
+        let last = clients.last().filter(|_| has_more);
+        let next = last.map(|(key, ..)| Cursor::after(key));
+        let item = |(_, id, findings): (String, ShownId, _)| ClientWithFindings {
             connected: self.connection_of(&id.text).is_some(),
             exact_id: id.is_exact,
             client_id: id.text,
             findings,
         };
-        FindingList {
-            total: clients.len(),
-            items: clients.into_iter().take(limit).map(item).collect(),
+        let list = FindingList {
+            total,
+            items: clients.into_iter().map(item).collect(),
+            links: None,
             kinds,
             truncated,
             evicted_clients,
+            counted_since,
             missing_nodes: Vec::from_iter(missing_nodes),
-        }
+        };
+        (list, next)
     }
 
     fn merge_by_client(&self, all: impl Iterator<Item = (ShownId, Finding)>) -> Clients {
@@ -210,7 +277,11 @@ impl Admin {
             within_s: Some(OVERVIEW_MINUTES * 60),
             is_for_overview: true,
         };
-        let list = self.finding_list(search, None, OVERVIEW_NAMES_MAX).await;
+        let page = FindingPage {
+            limit: OVERVIEW_NAMES_MAX,
+            ..FindingPage::default()
+        };
+        let (list, _) = self.finding_list(search, page).await;
         let recent = RecentFindings {
             clients: list.total,
             names: list
@@ -256,19 +327,23 @@ impl Admin {
         }
     }
 
-    pub(in crate::service) fn local_findings(&self, search: &FindingSearch) -> Latest {
+    pub(in crate::service) fn local_findings(&self, search: &FindingSearch) -> NodeFindings {
         let since_ms = search.within_s.map_or(0, seconds_ago);
         let bytes_max = if search.is_for_overview {
             OVERVIEW_BYTES_MAX
         } else {
             LIST_BYTES_MAX
         };
-        self.node.findings.latest(bytes_max, |id, finding| {
+        let latest = self.node.findings.latest(bytes_max, |id, finding| {
             finding.last_at_ms >= since_ms
                 && text::kind_of(finding.kind).is_some_and(|kind| search.wants(kind))
-                && id.contains(&search.client_id)
+                && typed_text::contains(id, &search.client_id)
                 && !is_internal(id)
-        })
+        });
+        NodeFindings {
+            latest,
+            started_at: Some(self.started_at),
+        }
     }
 
     pub(in crate::service) fn local_finding_kinds(&self, ids: &[String]) -> Vec<BTreeSet<Kind>> {

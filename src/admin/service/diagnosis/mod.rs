@@ -42,6 +42,8 @@ pub(super) struct NodeDiagnosis {
     #[serde(default)]
     newer_findings: Vec<Finding>,
     evicted: u64,
+    /// Release 0.6.0 sends none.
+    started_at: Option<Timestamp>,
     is_holding_publishers: bool,
     /// Set by the node that has the connection.
     connection: Option<LiveClient>,
@@ -144,6 +146,8 @@ impl Admin {
                 .filter_map(|finding| text::of_past(finding, self.node.has_queue_prefix())),
         );
         found.extend(before_login);
+        let counted_since = nodes.iter().filter_map(|node| node.started_at).max();
+        self.mark_partial_counts(id, &mut found[present..], counted_since);
         found[present..].sort_by_key(|finding| Reverse(finding.last_at.0));
 
         let user = facts.as_ref().and_then(|facts| facts.username.as_deref());
@@ -165,6 +169,7 @@ impl Admin {
             permissions,
             certificate_sha256,
             evicted_clients,
+            counted_since,
             missing_nodes: all.missing,
         }
     }
@@ -235,8 +240,28 @@ impl Admin {
             findings: self.node.findings.of(id),
             newer_findings: Vec::new(),
             evicted,
+            started_at: Some(self.started_at),
             is_holding_publishers: self.node.is_holding_publishers(id),
             connection,
+        }
+    }
+
+    /// Operators take a number of lost messages for the total. So its sentence says that it is a
+    /// lower bound, if a node has started since the client connected.
+    fn mark_partial_counts(&self, id: &str, past: &mut [ClientFinding], since: Option<Timestamp>) {
+        let is_loss = |it: &&mut ClientFinding| {
+            matches!(it.kind, FindingKind::Dropped | FindingKind::Expired)
+        };
+        for finding in past.iter_mut().filter(is_loss) {
+            let read = |state: &State| Some(state.stored_session(id)?.facts.connected_at_ms);
+            let connected_ms = self.cluster.read(self.node.shard_of(id), read).flatten();
+            if let Some(since) = since.filter(|since| connected_ms.is_some_and(|ms| ms < since.0)) {
+                finding.detail = format!(
+                    "At least {} The count may lack those before {}, when a node last started.",
+                    finding.detail,
+                    since.without_fraction()
+                );
+            }
         }
     }
 
@@ -269,7 +294,7 @@ impl Admin {
         Some(LiveClient {
             counters: counters_of(&view),
             is_silent,
-            queued: inspection::queue(&self.node, connection.connection, 0, false)
+            queued: inspection::queue(&self.node, connection.connection, 0)
                 .await
                 .len,
             permissions: decision::view(Some(&view.principal), self.node.authorizer().is_some()),

@@ -294,7 +294,7 @@ impl Admin {
         let Some(view) = self.inspect(connection).await else {
             return Ok(None);
         };
-        let queued = inspection::queue(&self.node, connection.connection, 0, false)
+        let queued = inspection::queue(&self.node, connection.connection, 0)
             .await
             .len;
         let is_full = !self.node.settings.queue.discard_oldest

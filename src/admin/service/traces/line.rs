@@ -6,7 +6,7 @@ use std::fmt::{Display, Write};
 use std::sync::LazyLock;
 
 use bytestring::ByteString;
-use regex::Regex;
+use regex::bytes::Regex;
 use troupemq_mqtt::packet::{Connect, Publish, PublishAck};
 use troupemq_mqtt::{Packet, ReasonCode, UserProperties};
 use troupemq_server::actor::context::packet_tap::TappedPacket;
@@ -28,7 +28,7 @@ static SECRET_NAME: LazyLock<Option<Regex>> =
 static SECRET_TEXT: LazyLock<Option<Regex>> = LazyLock::new(|| {
     let field = format!(r#"(?i:(?:{SECRET_NAMES})[a-z0-9_-]*)["']?\s*[:=]\s*"#);
     Regex::new(&format!(
-        r#"eyJ[A-Za-z0-9_.-]{{12,}}|({field})(?:"(?:[^"\\]|\\.)*"?|'[^']*'?|[^&,;}}\n]+)"#
+        r#"(?-u)eyJ[A-Za-z0-9_.-]{{12,}}|({field})(?:"(?:[^"\\]|\\.)*"?|'[^']*'?|[^&,;}}\n]+)"#
     ))
     .ok()
 });
@@ -154,10 +154,12 @@ fn name(packet: &Packet) -> &'static str {
     }
 }
 
-fn masked(text: &str) -> Cow<'_, str> {
-    SECRET_TEXT.as_ref().map_or(Cow::Borrowed(MASK), |secrets| {
-        secrets.replace_all(text, "${1}***")
-    })
+fn masked(text: &[u8]) -> Cow<'_, [u8]> {
+    SECRET_TEXT
+        .as_ref()
+        .map_or(Cow::Borrowed(MASK.as_bytes()), |secrets| {
+            secrets.replace_all(text, &b"${1}***"[..])
+        })
 }
 
 /// Writing to a string cannot fail, so the results are ignored.
@@ -176,19 +178,29 @@ impl Line {
 
     fn text(&mut self, name: &str, text: &str) {
         _ = write!(self.0, " {name}=");
-        self.quote(text);
+        self.quote(text.as_bytes());
     }
 
-    fn quote(&mut self, text: &str) {
-        let start = text
-            .get(..text.floor_char_boundary(TEXT_BYTES_MAX))
-            .unwrap_or_default();
-        _ = write!(
-            self.0,
-            "{:?}{}",
-            masked(start),
-            if start.len() < text.len() { "..." } else { "" }
-        );
+    /// A byte that is not part of UTF-8 text is written as `\xNN`.
+    fn quote(&mut self, bytes: &[u8]) {
+        // The cut does not split a character.
+        let is_boundary = |at: &usize| bytes.get(*at).is_none_or(|byte| byte & 0xC0 != 0x80);
+        let end = (TEXT_BYTES_MAX - 3..=TEXT_BYTES_MAX)
+            .rev()
+            .find(is_boundary);
+        let start = bytes.get(..end.unwrap_or(TEXT_BYTES_MAX)).unwrap_or(bytes);
+        self.0.push('"');
+        for chunk in masked(start).utf8_chunks() {
+            let quoted = format!("{:?}", chunk.valid());
+            self.0.push_str(&quoted[1..quoted.len() - 1]);
+            for byte in chunk.invalid() {
+                _ = write!(self.0, "\\x{byte:02x}");
+            }
+        }
+        self.0.push('"');
+        if start.len() < bytes.len() {
+            self.0.push_str("...");
+        }
     }
 
     fn optional_text(&mut self, name: &str, text: Option<&ByteString>) {
@@ -210,28 +222,17 @@ impl Line {
 
     fn payload(&mut self, name: &str, payload: &[u8]) {
         self.value(&format!("{name}Bytes"), payload.len());
-        // A few bytes more than are shown, so that the cut falls on a whole character and is
-        // marked.
-        self.text(
-            name,
-            &String::from_utf8_lossy(payload.get(..TEXT_BYTES_MAX + 4).unwrap_or(payload)),
-        );
+        _ = write!(self.0, " {name}=");
+        self.quote(payload);
     }
 
     fn user_properties(&mut self, properties: &UserProperties) {
         self.list(properties, |line, (name, value)| {
             line.text("userProperty", name);
             line.0.push(':');
-            line.quote(
-                if SECRET_NAME
-                    .as_ref()
-                    .is_none_or(|secret| secret.is_match(name))
-                {
-                    MASK
-                } else {
-                    value
-                },
-            );
+            let is_secret = (SECRET_NAME.as_ref()).is_none_or(|it| it.is_match(name.as_bytes()));
+            let shown: &str = if is_secret { MASK } else { value };
+            line.quote(shown.as_bytes());
         });
     }
 
@@ -317,8 +318,15 @@ mod tests {
                 r#"{"passengers":3} tokens/1"#,
             ),
         ] {
-            assert_eq!(masked(text), expected);
+            assert_eq!(masked(text.as_bytes()), expected.as_bytes());
         }
+    }
+
+    #[test]
+    fn bytes_that_are_not_text_are_escaped_and_masked() {
+        let mut line = Line(String::new());
+        line.payload("p", b"\xFF\"\\x\xC3\xA9&token=a\xFEb&\x80");
+        assert_eq!(line.0, r#" pBytes=18 p="\xff\"\\xé&token=***&\x80""#);
     }
 
     #[test]

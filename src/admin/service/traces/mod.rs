@@ -148,7 +148,10 @@ impl Admin {
         if trace.definition.state != TraceState::Scheduled {
             return trace.view();
         }
-        trace.definition.state = state;
+        let definition = &mut trace.definition;
+        definition.state = state;
+        definition.end_at = definition.end_at.min(Timestamp::now());
+        definition.start_at = definition.start_at.min(definition.end_at);
         self.store_trace(trace)
     }
 

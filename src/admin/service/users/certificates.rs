@@ -4,7 +4,7 @@ use troupemq_core::replica::access::SHARD;
 use troupemq_session::auth::built_in::{REVOKED_CERTIFICATE, REVOKED_CONTENT};
 
 use crate::rest::ApiError;
-use crate::rest::model::{RevokedCertificate, Timestamp};
+use crate::rest::model::{Precondition, RevokedCertificate, Timestamp};
 use crate::service::{Admin, Cursor, Listing};
 
 const NOTE_CHARS_MAX: usize = 200;
@@ -103,7 +103,7 @@ impl Admin {
             self.change_access_record(REVOKED_CONTENT, &content, |_| Ok(None))
                 .await?;
         }
-        self.remove_access_record(REVOKED_CERTIFICATE, &sha256)
+        self.remove_access_record(REVOKED_CERTIFICATE, &sha256, &Precondition::default())
             .await
     }
 }

@@ -20,8 +20,9 @@ pub(super) use offline::Passes;
 pub(super) use roles::permission_view;
 
 use super::scan::{CHUNK_MAX, Chunk, Scan};
-use super::{Admin, Cursor, Listing};
+use super::{Admin, Cursor, Listing, typed_text};
 use crate::rest::ApiError;
+use crate::rest::model::Precondition;
 
 const NAME_BYTES_MAX: usize = 1024;
 /// How often a change is tried while others change the same record.
@@ -37,6 +38,11 @@ fn check_name(name: &str) -> Result<(), &'static str> {
         }
         _ => Ok(()),
     }
+}
+
+/// Names a record at the start of a sentence.
+fn subject(kind: &str, name: &str) -> String {
+    format!("The {} '{name}'", kind.trim_end_matches('/'))
 }
 
 /// The memory that a record's new text must be admitted with. Bans, revocations, new passwords and
@@ -114,7 +120,9 @@ impl Admin {
                 .after(after.unwrap_or(kind))
                 .map_while(|(key, text)| Some((key, key.strip_prefix(kind)?, text)));
             let chunk: Vec<_> = all.take(CHUNK_MAX).collect();
-            let wanted = chunk.iter().filter(|(_, name, _)| name.contains(search));
+            let wanted = chunk
+                .iter()
+                .filter(|(_, name, _)| typed_text::contains(name, search));
             Chunk {
                 found: wanted
                     .map(|&(key, name, text)| {
@@ -141,6 +149,9 @@ impl Admin {
 
     /// Replaces a record with what `change` makes of it, and returns the new text. It resolves when
     /// all serving nodes have applied that. `None` stands for no record.
+    ///
+    /// The shard applies the change only to the text that `change` has seen, so a condition that
+    /// `change` checks is decided atomically.
     pub(super) async fn change_access_record(
         &self,
         kind: &str,
@@ -178,12 +189,18 @@ impl Admin {
         )))
     }
 
-    async fn remove_access_record(&self, kind: &str, name: &str) -> Result<(), ApiError> {
+    async fn remove_access_record(
+        &self,
+        kind: &str,
+        name: &str,
+        condition: &Precondition,
+    ) -> Result<(), ApiError> {
         self.catch_up_access().await?;
         let remove = |present: Option<&str>| {
-            present
-                .map(|_| None)
-                .ok_or_else(|| ApiError::not_found(name))
+            present.ok_or_else(|| ApiError::not_found(name))?;
+            condition
+                .check(&subject(kind, name), present)
+                .map(|()| None)
         };
         self.change_access_record(kind, name, remove)
             .await

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
+use parking_lot::Mutex;
 use rand::CryptoRng;
 use rand::distr::{Alphanumeric, SampleString};
 use troupemq_config::attributes;
@@ -13,10 +14,11 @@ use troupemq_session::auth::built_in::{ROLE, USER, UserRecord, hashes, is_client
 use troupemq_session::auth::password::PASSWORD_LEN_MAX;
 use troupemq_session::auth::scram::Mechanism;
 
-use super::check_name;
+use super::{check_name, subject};
 use crate::rest::ApiError;
-use crate::rest::model::{GeneratedPassword, User, UserRequest};
+use crate::rest::model::{GeneratedPassword, Precondition, Tagged, User, UserRequest, entity_tag};
 use crate::service::scan::CHUNK_MAX;
+use crate::service::typed_text::padding_warning;
 use crate::service::{Admin, Cursor, Listing, blocking};
 
 const ROLES_MAX: usize = 64;
@@ -271,7 +273,28 @@ pub(super) fn check_attribute_name(name: &str) -> Result<(), String> {
     ))
 }
 
-fn view(name: &str, text: &str) -> User {
+/// What the audit log says about a change, beyond what its request shows.
+fn describe_change(before: Option<&str>, after: &str) -> String {
+    let is_new = before.is_none();
+    let before = before.map(UserRecord::decode).unwrap_or_default();
+    let after = UserRecord::decode(after);
+    let only_in = |verb: &str, roles: &[&str], others: &[&str]| -> Vec<String> {
+        let ids = roles.iter().filter(|id| !others.contains(id));
+        ids.map(|id| format!("{verb} the role {id}")).collect()
+    };
+    let flags = [
+        (is_new, "new user"),
+        (!is_new && after.is_enabled && !before.is_enabled, "enabled"),
+        (after.client_ids != before.client_ids, "new client ids"),
+    ];
+    let flags = flags.into_iter().filter(|(is_set, _)| *is_set);
+    let mut changes: Vec<String> = flags.map(|(_, text)| text.to_owned()).collect();
+    changes.extend(only_in("granted", &after.roles, &before.roles));
+    changes.extend(only_in("withdrew", &before.roles, &after.roles));
+    changes.join(", ")
+}
+
+fn view(name: &str, text: &str, is_role: impl Fn(&str) -> bool) -> User {
     let UserRecord {
         is_enabled,
         hashes,
@@ -290,6 +313,9 @@ fn view(name: &str, text: &str) -> User {
         .map(|(_, name)| name);
     User {
         name: name.to_owned(),
+        deleted_roles: (roles.iter().copied().filter(|id| !is_role(id)))
+            .map(str::to_owned)
+            .collect(),
         roles: roles.into_iter().map(str::to_owned).collect(),
         enabled: is_enabled,
         mechanisms: (!hashes.is_empty())
@@ -315,6 +341,7 @@ impl Admin {
         cursor: Option<&Cursor>,
         limit: usize,
     ) -> Result<Listing<User>, ApiError> {
+        let view = |name: &str, text: &str| view(name, text, |id| self.is_role(id));
         self.access_records((USER, search), cursor, limit, view)
             .await
     }
@@ -324,31 +351,42 @@ impl Admin {
         if self.built_in().is_err() {
             return Ok(None);
         }
+        self.count_users(|_| true).await.map(Some)
+    }
+
+    /// Counts the users whose records are wanted.
+    pub(super) async fn count_users(
+        &self,
+        is_wanted: impl Fn(&str) -> bool,
+    ) -> Result<usize, ApiError> {
         let mut count = 0;
         let mut after = Some(Arc::<str>::from(USER));
         while let Some(start) = after {
             tokio::task::yield_now().await;
             after = self.read(access::SHARD, |state| {
-                let keys = state
-                    .access()
-                    .after(&start)
-                    .map(|(key, _)| key)
-                    .take_while(|key| key.starts_with(USER));
-                keys.take(CHUNK_MAX).inspect(|_| count += 1).last().cloned()
+                let records = state.access().after(&start);
+                let users = records.take_while(|(key, _)| key.starts_with(USER));
+                let chunk = users.take(CHUNK_MAX);
+                let counted = chunk.inspect(|(_, text)| count += usize::from(is_wanted(text)));
+                counted.last().map(|(key, _)| Arc::clone(key))
             })?;
         }
-        Ok(Some(count))
+        Ok(count)
     }
 
-    pub(crate) async fn user(&self, name: &str) -> Result<User, ApiError> {
-        Ok(view(name, &self.find_access_record(USER, name).await?))
+    pub(crate) async fn user(&self, name: &str) -> Result<Tagged<User>, ApiError> {
+        let text = self.find_access_record(USER, name).await?;
+        let user = view(name, &text, |id| self.is_role(id));
+        Ok(Tagged(user, entity_tag(&text)))
     }
 
+    /// Also returns the change in words, for the audit log.
     pub(crate) async fn put_user(
         &self,
         name: &str,
         request: UserRequest,
-    ) -> Result<User, ApiError> {
+        condition: &Precondition,
+    ) -> Result<(Tagged<User>, String), ApiError> {
         let invalid = |why: String| ApiError::invalid(format_args!("The user is invalid: {why}"));
         let users = self.catch_up_access().await?;
         let secret = Secret::new(
@@ -374,6 +412,7 @@ impl Admin {
             attributes: request.attributes.into_iter().flatten().collect(),
         };
         let check = |present: Option<&str>| {
+            condition.check(&subject(USER, name), present)?;
             // A role that was deleted does not keep its users from being changed.
             let has_role =
                 |id: &str| present.is_some_and(|text| UserRecord::decode(text).roles.contains(&id));
@@ -390,7 +429,13 @@ impl Admin {
         let secret = change.secret.clone();
         let iterations = users.iterations;
         check(present.as_deref())?;
-        let warning = (present.is_none() && name.contains('/')).then(|| NESTED_NAME.to_owned());
+        let mut warnings = Vec::new();
+        if present.is_none() {
+            warnings.extend(name.contains('/').then(|| NESTED_NAME.to_owned()));
+            warnings.extend(padding_warning("user name", name));
+        }
+        let client_ids = change.client_ids.iter().flatten();
+        warnings.extend(client_ids.filter_map(|id| padding_warning("client id", id)));
         let may_narrow = present
             .as_deref()
             .is_some_and(|present| change.may_narrow(present));
@@ -398,8 +443,12 @@ impl Admin {
             secret.map(|secret| secret.into_hashes(present.as_deref(), iterations))
         })
         .await?;
+        let described = Mutex::new(String::new());
         let apply = |present: Option<&str>| {
-            check(present).map(|()| Some(change.apply(present, hashes.as_deref())))
+            check(present)?;
+            let text = change.apply(present, hashes.as_deref());
+            *described.lock() = describe_change(present, &text);
+            Ok(Some(text))
         };
         let text = self
             .change_access_record(USER, name, apply)
@@ -408,15 +457,20 @@ impl Admin {
         if may_narrow {
             self.check_sessions_of_user(name).await;
         }
-        Ok(User {
-            warnings: warning.into_iter().collect(),
+        let user = User {
+            warnings,
             generated_password,
-            ..view(name, &text)
-        })
+            ..view(name, &text, |id| self.is_role(id))
+        };
+        Ok((Tagged(user, entity_tag(&text)), described.into_inner()))
     }
 
-    pub(crate) async fn delete_user(&self, name: &str) -> Result<(), ApiError> {
-        self.remove_access_record(USER, name).await?;
+    pub(crate) async fn delete_user(
+        &self,
+        name: &str,
+        condition: &Precondition,
+    ) -> Result<(), ApiError> {
+        self.remove_access_record(USER, name, condition).await?;
         self.node.cancel_unrecorded_wills(name).await;
         Ok(())
     }
@@ -442,8 +496,10 @@ mod tests {
     fn attributes_are_kept_merged_or_replaced() {
         let present = setting("team", "a=b/").apply(None, None);
         let after = |change: Change| {
-            serde_json::to_string(&view("u", &change.apply(Some(&present), None)).attributes)
-                .unwrap()
+            serde_json::to_string(
+                &view("u", &change.apply(Some(&present), None), |_| true).attributes,
+            )
+            .unwrap()
         };
         assert_eq!(after(Change::default()), r#"{"team":"a=b/"}"#);
         assert_eq!(after(setting("site", "")), r#"{"site":"","team":"a=b/"}"#);

@@ -158,13 +158,18 @@ impl Queues {
     /// Removes the messages that are waiting now, and returns their number. Delayed and leased
     /// messages stay.
     pub async fn purge(&self, channel: &str) -> Result<u64> {
+        self.purge_before(channel, u64::MAX).await
+    }
+
+    /// Like [`Self::purge`], for the messages before a sequence number.
+    pub async fn purge_before(&self, channel: &str, before: u64) -> Result<u64> {
         let key = name::key(Pattern::Queues, channel)?;
         let shard = self.channels.shard_of(&key)?;
         let Some(identity) = self.channels.identity(&key).await? else {
             return Ok(0);
         };
         let mut purged = 0;
-        let mut next = Some(u64::MAX);
+        let mut next = Some(before);
         while let Some(before) = next.take() {
             match self
                 .channels

@@ -10,13 +10,16 @@ impl Queues {
     /// Moves the messages that wait now to the queue `to`, or else each to the queue that it came
     /// from, and returns their number. A message is in one of the two queues at all times, also if
     /// this fails.
-    pub async fn send_back(&self, channel: &str, to: Option<&str>) -> Result<usize> {
+    ///
+    /// Only the messages before the sequence number `before` move.
+    pub async fn send_back(&self, channel: &str, to: Option<&str>, before: u64) -> Result<usize> {
         // Later messages stay, so that this ends although more arrive.
         let last = self
             .channels
             .info(Pattern::Queues, channel)
             .await?
-            .last_sequence;
+            .last_sequence
+            .min(before.saturating_sub(1));
         // A message that stays is held until the end, so that it is received once. The queue's
         // length bounds these leases.
         let mut moved = 0;

@@ -189,6 +189,7 @@ impl Admin {
             return Ok(Import {
                 state: ImportState::Completed,
                 users: plan.users.len(),
+                updated: plan.users.iter().filter(|it| it.base.is_some()).count(),
                 roles: plan.roles.len(),
                 warnings: plan.warnings,
                 generated_passwords: plan.generated,

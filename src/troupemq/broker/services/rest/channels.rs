@@ -132,20 +132,30 @@ impl ChannelAdmin for KubeMq {
         })
     }
 
-    fn send_back<'a>(&'a self, name: &'a str, to: Option<&'a str>) -> Pending<'a, usize> {
+    fn send_back<'a>(
+        &'a self,
+        name: &'a str,
+        to: Option<&'a str>,
+        before: u64,
+    ) -> Pending<'a, usize> {
         Box::pin(async move {
             self.0
                 .queues()
-                .send_back(name, to)
+                .send_back(name, to, before)
                 .await
                 .map_err(failed(name))
         })
     }
 
-    fn purge<'a>(&'a self, name: &'a str) -> Pending<'a, usize> {
+    fn purge<'a>(&'a self, name: &'a str, before: u64) -> Pending<'a, usize> {
         Box::pin(async move {
             self.show(ChannelType::Queues, name).await?;
-            let removed = self.0.queues().purge(name).await.map_err(failed(name))?;
+            let removed = self
+                .0
+                .queues()
+                .purge_before(name, before)
+                .await
+                .map_err(failed(name))?;
             Ok(usize::try_from(removed).unwrap_or(usize::MAX))
         })
     }
@@ -161,12 +171,26 @@ fn pattern(kind: ChannelType) -> Pattern {
     }
 }
 
+/// KubeMQ's numbered texts are for its clients, so an operator gets plain ones.
 fn failed(name: &str) -> impl Fn(ChannelError) -> ApiError {
-    move |error| match error.kind() {
-        ErrorKind::Invalid => ApiError::invalid(error),
-        ErrorKind::NotFound => ApiError::not_found(name),
-        ErrorKind::LimitReached => ApiError::conflict(error),
-        ErrorKind::Unavailable => ApiError::unavailable(error),
+    move |error| match (error.kind(), &error) {
+        (
+            _,
+            ChannelError::EmptyName
+            | ChannelError::WildcardInName
+            | ChannelError::SpaceInName
+            | ChannelError::NameEndsWithDot
+            | ChannelError::InvalidQueueName,
+        ) => ApiError::invalid(
+            "A channel's name must not be empty, contain white spaces, * or >, or end with a dot",
+        ),
+        (_, ChannelError::Unavailable) => ApiError::unavailable(
+            "The node is starting, reaches no majority, or waits for the election of a leader",
+        ),
+        (ErrorKind::Invalid, _) => ApiError::invalid(error),
+        (ErrorKind::NotFound, _) => ApiError::not_found(name),
+        (ErrorKind::LimitReached, _) => ApiError::conflict(error),
+        (ErrorKind::Unavailable, _) => ApiError::unavailable(error),
     }
 }
 
