@@ -21,6 +21,9 @@ pub(super) struct Abandoned {
     /// Delete all these sessions with their queued messages; without it, the command is a dry run
     #[arg(long)]
     delete: bool,
+    /// With --delete: spare the sessions that the dry run which printed this value did not count
+    #[arg(long, value_name = "VALUE", requires = "delete")]
+    up_to: Option<String>,
     /// Print this many sessions, and only count the others
     #[arg(
         long,
@@ -47,7 +50,7 @@ impl Abandoned {
         ]);
         let answer = api.json(
             request
-                .query(&[("clientId", &self.client_id)])
+                .query(&[("clientId", &self.client_id), ("upTo", &self.up_to)])
                 .timeout(LONG),
         )?;
         output::print(json, &answer, || {
@@ -63,6 +66,7 @@ impl Abandoned {
             messages,
             reconnected,
             undated,
+            up_to,
             ..
         }: AbandonedSessions,
     ) -> String {
@@ -92,7 +96,7 @@ impl Abandoned {
             lines.push(if self.delete {
                 format!("\nDeleted {found}.")
             } else {
-                format!("\nAdd --delete to delete {found}.")
+                format!("\nAdd --delete to delete {found}.\nAlso add --up-to {up_to} to spare the sessions that match only by then.")
             });
         }
         if reconnected > 0 {

@@ -121,15 +121,26 @@ fn add(
             .json(&body)
             .timeout(LONG),
     )?;
+    super::users::warn(&answer);
     output::print(json, &answer, || {
         let BanResponse {
-            ban, disconnected, ..
+            ban,
+            disconnected,
+            replaced,
+            ..
         } = parse(&answer)?;
-        let target = output::visible(&or_dash(ban.client_id.or(ban.address)));
+        let target = output::name(&or_dash(ban.client_id.or(ban.address)));
         let end = ban.expires_at.map(time);
+        let replaced = replaced.map(|earlier| {
+            format!(
+                "\nthis replaces the ban: {}",
+                describe(&[earlier], Timestamp::now())
+            )
+        });
         Ok(format!(
-            "banned {target} until {}; closed connections: {disconnected}",
-            end.as_deref().unwrap_or("it is removed")
+            "banned {target} until {}; closed connections: {disconnected}{}",
+            end.as_deref().unwrap_or("it is removed"),
+            replaced.unwrap_or_default()
         ))
     })
 }
@@ -202,7 +213,7 @@ fn describe(bans: &[Ban], now: Timestamp) -> String {
         };
         format!(
             "{kind} {}  {why}, {}{by}",
-            name.escape_debug(),
+            output::name(&name.escape_debug().to_string()),
             left.as_deref().unwrap_or("no end")
         )
     };

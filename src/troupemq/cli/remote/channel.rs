@@ -172,7 +172,13 @@ pub(super) fn run(arguments: &ChannelArgs) -> Result<(), Error> {
                     .timeout(LONG),
             )?;
             output::print(json, &answer, || {
-                Ok(format!("messages sent back: {}", answer["returned"]))
+                let to = answer["to"].as_str();
+                let to = to.map(|name| format!(", to the queue {}", visible(name)));
+                Ok(format!(
+                    "messages sent back: {}{}",
+                    answer["returned"],
+                    to.unwrap_or_default()
+                ))
             })
         }
         ChannelCommand::Purge(channel) => queue::purge(&api, &channel.path("/messages")?, json),

@@ -150,6 +150,7 @@ fn replay(api: &Api, name: &str, json: bool) -> Result<(), Error> {
         total.replayed += part.replayed;
         total.refused += part.refused;
         total.last_error = part.last_error.or(total.last_error);
+        total.remaining = part.remaining;
         total.cursor = part.cursor;
         if total.cursor.is_none() {
             break;
@@ -163,11 +164,15 @@ fn replay(api: &Api, name: &str, json: bool) -> Result<(), Error> {
         replayed,
         refused,
         last_error,
+        remaining,
         ..
     } = total;
     let value = json!({"replayed": replayed, "refused": refused, "lastError": last_error});
     output::print(json, &value, || {
-        Ok(format!("{replayed} replayed, {refused} remain"))
+        Ok(format!(
+            "{replayed} replayed, {} remain",
+            remaining.unwrap_or(refused)
+        ))
     })?;
     last_error.map_or(Ok(()), |error| {
         Err(Error::Failed(format!(

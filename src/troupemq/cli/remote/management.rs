@@ -35,6 +35,9 @@ pub struct AuditArgs {
     /// Say what each user did, as the console does, instead of showing the request
     #[arg(long)]
     sentences: bool,
+    /// Leave out successful logins and logouts, and reads of the audit log
+    #[arg(long)]
+    no_logins: bool,
     #[command(flatten)]
     common: CommonArgs,
 }
@@ -131,8 +134,11 @@ pub(super) fn audit(arguments: &AuditArgs) -> Result<(), Error> {
     let (api, json) = arguments.common.connect()?;
     let found = api.list(
         "management/audit-log",
-        &[("limit", arguments.limit.to_string())],
-        None,
+        &[
+            ("limit", arguments.limit.to_string()),
+            ("logins", (!arguments.no_logins).to_string()),
+        ],
+        Some(arguments.limit.into()),
     )?;
     let row = |item: AuditItem| {
         let it = item.entry;

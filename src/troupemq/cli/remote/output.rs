@@ -81,8 +81,18 @@ pub(super) fn visible(text: &str) -> String {
         })
 }
 
+/// Like [`visible`], and quotes a name that begins or ends with white space.
+pub(super) fn name(text: &str) -> String {
+    let shown = visible(text);
+    if shown.trim() == shown {
+        shown
+    } else {
+        format!("\"{shown}\"")
+    }
+}
+
 /// Aligns rows in columns, or returns `if_empty`. A title that starts with `>` aligns its column to
-/// the right. All cells are escaped.
+/// the right. All cells are escaped, and the first column holds names.
 pub(super) fn table<const N: usize>(
     titles: [&str; N],
     rows: impl IntoIterator<Item = [String; N]>,
@@ -99,7 +109,10 @@ fn layout<const N: usize>(
     shortens: bool,
 ) -> String {
     let shown = |row: [String; N]| {
-        let mut cells = row.map(|cell| visible(&cell));
+        let mut cells: [String; N] = std::array::from_fn(|column| match column {
+            0 => name(&row[column]),
+            _ => visible(&row[column]),
+        });
         cells
             .iter_mut()
             .take(if shortens { N - 1 } else { 0 })

@@ -35,6 +35,9 @@ enum RetainedCommand {
         /// The topic
         #[arg(value_name = "TOPIC")]
         topic: String,
+        /// Print only the bytes of the whole payload
+        #[arg(long)]
+        raw: bool,
     },
     /// Delete the retained message of a topic, or all that match a filter
     Delete {
@@ -78,7 +81,12 @@ pub(super) fn run(arguments: &RetainedArgs) -> Result<(), Error> {
                 ))
             })
         }
-        RetainedCommand::Show { topic } => {
+        RetainedCommand::Show { topic, raw: true } => {
+            let request = api.request(Method::GET, "mqtt/retained-payload");
+            let payload = api.send(request.query(&[("topic", topic)]))?.bytes();
+            output::write(&payload.map_err(|error| api.unreachable(&error))?)
+        }
+        RetainedCommand::Show { topic, raw: false } => {
             let answer = api.get(&format!("mqtt/retained/{}", segment(topic)?))?;
             output::print(json, &answer, || {
                 let line = |(name, value): (&String, &Value)| {
