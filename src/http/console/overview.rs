@@ -51,7 +51,7 @@ pub struct Overview {
 }
 
 /// `DEGRADED` means that the cluster works although a node is out of service or catching up. `DOWN` means that the
-/// answering node reaches no majority, or that a group has no leader.
+/// answering node reaches no majority, that a group has no leader, or that no node accepts clients.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 #[schema(as = OverviewHealth)]
@@ -397,6 +397,13 @@ fn assess(
             ),
         );
     }
+    let serving: Vec<&str> = (nodes.iter().filter(|node| node.state == NodeState::Up))
+        .map(|node| node.name.as_str())
+        .collect();
+    if serving.is_empty() {
+        let remedy = "No node accepts clients. End a drain, or bring a node back.";
+        return (Health::Down, problems + remedy);
+    }
     if is_stale {
         return (
             Health::Degraded,
@@ -406,11 +413,14 @@ fn assess(
         );
     }
     let more = if problems.is_empty() { "" } else { " more" };
-    let tolerance = match margin {
+    // A drained node votes, but takes over no clients.
+    let spare_nodes = i64::try_from(serving.len() - 1).unwrap_or(i64::MAX);
+    let tolerance = match margin.min(spare_nodes) {
         0 if nodes.len() == 1 => "A single node has no replica to fail over to.".to_owned(),
+        0 if margin > 0 => format!("No margin: no client can connect if {} fails.", serving[0]),
         0 => format!("No margin: the cluster stops if one{more} node fails."),
         1 => format!("The cluster keeps working if one{more} node fails."),
-        _ => format!("The cluster keeps working if {margin}{more} nodes fail."),
+        count => format!("The cluster keeps working if {count}{more} nodes fail."),
     };
     match nodes.len() {
         _ if !problems.is_empty() => (Health::Degraded, problems + &tolerance),
@@ -438,15 +448,16 @@ mod tests {
         }
     }
 
-    /// Each letter is a node, and capitals are up. The first one leads.
+    /// Each letter is a node, and capitals are up. A digit is a drained node. The first one leads.
     fn assessed(letters: &str, is_stale: bool) -> (Health, String) {
         let member = |(id, letter): (u64, char)| {
-            let up = letter.is_uppercase();
+            let up = !letter.is_lowercase();
             MemberStatus {
                 id,
                 name: letter.to_string(),
                 alive: up,
                 connected: up,
+                draining: letter.is_ascii_digit(),
                 ..MemberStatus::default()
             }
         };
@@ -498,6 +509,16 @@ mod tests {
                 "Abc",
                 Health::Down,
                 "b is down. c is down. This node reaches no majority and cannot serve clients. Bring a node back.",
+            ),
+            (
+                "A12",
+                Health::Degraded,
+                "1 is draining. 2 is draining. No margin: no client can connect if A fails.",
+            ),
+            (
+                "12c",
+                Health::Down,
+                "1 is draining. 2 is draining. c is down. No node accepts clients. End a drain, or bring a node back.",
             ),
             ("", Health::Down, "This node is waiting for its cluster."),
         ] {

@@ -27,6 +27,7 @@ const ASSETS: &[(&str, &str)] = assets![
     "actions.js",
     "api.js",
     "chart.js",
+    "confirm.js",
     "connect.js",
     "console.css",
     "csv.js",
@@ -182,7 +183,7 @@ fn shell() -> Html {
                 link rel="icon" href="assets/icon.svg";
                 link rel="stylesheet" href="assets/console.css";
                 script type="module" src="assets/main.js" {}
-                @for module in ["api", "dom", "format", "health", "login", "menu", "table", "widgets"] {
+                @for module in ["api", "csv", "dom", "format", "health", "login", "menu", "table", "widgets"] {
                     link rel="modulepreload" href={ "assets/" (module) ".js" };
                 }
             }

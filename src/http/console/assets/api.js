@@ -1,5 +1,7 @@
 // Calls the REST API of the node that served the page.
 
+/** @import { Page } from "./model.js" */
+
 /** Relative to the page, so that the console also works under a reverse proxy's path prefix. */
 const BASE = new URL("../api/v1/", document.baseURI);
 const READ_TIMEOUT_MS = 15_000;
@@ -102,10 +104,18 @@ export async function request(address, options) {
 /**
  * @param {string} path
  * @param {Query} [query]
+ */
+function read(path, query) {
+  return request(url(path, query), { signal: AbortSignal.timeout(READ_TIMEOUT_MS) });
+}
+
+/**
+ * @param {string} path
+ * @param {Query} [query]
  * @returns {Promise<any>}
  */
 export async function get(path, query) {
-  return (await request(url(path, query), { signal: AbortSignal.timeout(READ_TIMEOUT_MS) })).json();
+  return (await read(path, query)).json();
 }
 
 /**
@@ -114,51 +124,90 @@ export async function get(path, query) {
  * @param {Query} [query]
  */
 export function find(path, query) {
-  return get(path, query).catch((error) => (error.status === 404 ? null : Promise.reject(error)));
+  return get(path, query).catch(nullIfMissing);
+}
+
+/** @param {ApiError} error */
+export function nullIfMissing(error) {
+  return error.status === 404 ? null : Promise.reject(error);
+}
+
+/** The condition of a change that must not replace anything. */
+export const IF_NEW = { "If-None-Match": "*" };
+
+/**
+ * Reads a resource in order to change it. With `headers`, the change is refused if another one has come first.
+ * @param {string} path
+ * @param {Query} [query]
+ * @returns {Promise<{value: any, headers: Record<string, string>}>}
+ */
+export async function getForChange(path, query) {
+  const response = await read(path, query);
+  const headers = { "If-Match": response.headers.get("ETag") ?? "*" };
+  return { value: await response.json(), headers };
 }
 
 /**
  * Makes a change. Resolves with the JSON answer, or `null` if there is none.
  * @param {"POST" | "PUT" | "PATCH" | "DELETE"} method
  * @param {string} path
- * @param {{query?: Query, body?: object}} [options]
+ * @param {{query?: Query, body?: object, headers?: Record<string, string>}} [options]
  * @returns {Promise<any>}
  */
-export async function send(method, path, { query, body } = {}) {
+export async function send(method, path, { query, body, headers } = {}) {
   const type = body instanceof Blob ? "application/octet-stream" : "application/json";
   const content = body && {
-    headers: { "Content-Type": type },
+    headers: { "Content-Type": type, ...headers },
     body: body instanceof Blob ? body : JSON.stringify(body),
   };
-  const text = await (await request(url(path, query), { method, ...content })).text();
+  const text = await (await request(url(path, query), { method, headers, ...content })).text();
   return text ? JSON.parse(text) : null;
 }
 
 /**
- * The cursor of the page after this one.
- * @param {{_links?: {next?: string}}} page
+ * Reads at least one item of a list, if there is any. The broker bounds the work for each page, so a page of a search can be
+ * empty although more follow. The result also has the other fields of the answer.
+ * @param {string} path
+ * @param {Query} query
+ * @returns {Promise<Page<any> & Record<string, any>>}
  */
-export function nextCursor(page) {
-  return page._links?.next ? new URL(page._links.next, BASE).searchParams.get("cursor") : null;
+export async function page(path, query) {
+  let answer;
+  let next = query.cursor ? String(query.cursor) : null;
+  do {
+    answer = await get(path, { ...query, cursor: next });
+    next = answer._links ? new URL(answer._links.next, BASE).searchParams.get("cursor") : null;
+  } while (next && answer.items.length === 0);
+  const isWhole = !next && !query.cursor;
+  totals.set(answer.items, isWhole ? answer.items.length : await loadTotal(path, query));
+  return { ...answer, next };
 }
 
 /**
- * Reads at least one item of a list, if there is any. The broker bounds the work for each page, so a page of a search can be
- * empty although more follow.
+ * Reads a list to its end.
  * @param {string} path
- * @param {Query} query
- * @returns {Promise<{items: any[], next: string | null}>}
+ * @param {Query} [query]
  */
-export async function page(path, query) {
-  const items = [];
-  let next = query.cursor ? String(query.cursor) : null;
+export async function* pages(path, query) {
+  /** @type {string | null} */
+  let cursor = null;
   do {
-    const answer = await get(path, { ...query, cursor: next });
-    items.push(...answer.items);
-    next = nextCursor(answer);
-  } while (next && items.length === 0);
-  totals.set(items, next || query.cursor ? await loadTotal(path, query) : items.length);
-  return { items, next };
+    const found = await page(path, { ...query, cursor });
+    yield found;
+    cursor = found.next;
+  } while (cursor);
+}
+
+/**
+ * The items of all pages.
+ * @param {string} path
+ * @param {Query} [query]
+ * @returns {Promise<any[]>}
+ */
+export async function all(path, query) {
+  const items = [];
+  for await (const found of pages(path, query)) items.push(...found.items);
+  return items;
 }
 
 /**
@@ -173,7 +222,7 @@ async function loadTotal(path, query) {
   return isSearch || !TOTAL_KEYS[path]
     ? undefined
     : get("mqtt/totals").then(
-        (all) => all[TOTAL_KEYS[path]],
+        (lengths) => lengths[TOTAL_KEYS[path]],
         () => undefined,
       );
 }

@@ -15,6 +15,8 @@ const HEIGHT = 170;
 const LEFT = 52;
 const TOP = 14;
 const BOTTOM = HEIGHT - 20;
+const LABEL_HEIGHT = 12;
+const CHARACTER_WIDTH = 6.5;
 const COLOURS = 6;
 const DAY_SECONDS = 86_400;
 
@@ -92,22 +94,11 @@ export function chart(title, signal, isStacked = false) {
           );
         }),
         visible.map((mark) => rule(mark.at, "mark")),
-        visible.slice(0, 1).map(({ at, text }) => {
-          return svg(
-            "text",
-            {
-              class: "mark",
-              x: x(at),
-              y: TOP - 4,
-              "text-anchor": x(at) > right - 90 ? "end" : "start",
-            },
-            text,
-          );
-        }),
         bands.map((band, n) => svg("path", { class: `area colour${n % COLOURS}`, d: area(band) })),
         bands
           .map((band, n) => svg("path", { class: `line colour${n % COLOURS}`, d: stroke(band) }))
           .reverse(),
+        markLabels(visible, x, right),
         selected !== undefined && index >= 0 && rule(times[index], "cursor"),
       ),
     );
@@ -118,6 +109,8 @@ export function chart(title, signal, isStacked = false) {
       lines.map((line, n) =>
         h("li", { class: `colour${n % COLOURS}` }, line.name, " ", h("b", {}, value(line))),
       ),
+      step > 1 &&
+        h("li", { title: "Short peaks are higher." }, `Means of ${format.duration(step * 1000)}`),
       selected !== undefined &&
         index >= 0 &&
         h("li", {}, `at ${format.moment(times[index] * 1000)}`),
@@ -158,6 +151,29 @@ export function chart(title, signal, isStacked = false) {
       draw();
     },
   };
+}
+
+/**
+ * Puts each label into the highest row that has room for it. Only a label below the chart's last row is left out.
+ * @param {Data["marks"]} marks
+ * @param {(time: number) => number} x
+ * @param {number} right
+ */
+function markLabels(marks, x, right) {
+  /** @type {[left: number, right: number][][]} */
+  const rows = Array.from({ length: Math.floor((BOTTOM - TOP) / LABEL_HEIGHT) }, () => []);
+  return marks.map(({ at, text }) => {
+    const width = (text.length + 1) * CHARACTER_WIDTH;
+    const isAtEnd = x(at) + width > right;
+    const start = isAtEnd ? x(at) - width : x(at);
+    const row = rows.findIndex((taken) =>
+      taken.every(([from, to]) => to <= start || start + width <= from),
+    );
+    if (row < 0) return null;
+    rows[row].push([start, start + width]);
+    const place = { x: x(at) + (isAtEnd ? -2 : 2), y: TOP - 4 + row * LABEL_HEIGHT };
+    return svg("text", { class: "mark", ...place, "text-anchor": isAtEnd ? "end" : "start" }, text);
+  });
 }
 
 /**

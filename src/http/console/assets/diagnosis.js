@@ -39,20 +39,27 @@ export function findingBadge(kind) {
   return badge(MILD_KINDS.includes(kind) ? "warn" : "bad", kindName(kind));
 }
 
-/** @param {number} clients */
-export function evictedNote(clients) {
-  return (
-    clients > 0 &&
-    h(
-      "p",
-      { class: "dim" },
-      `The findings of ${format.count(clients, "client id")} made room for newer ones, so some may be missing.`,
-    )
+/**
+ * Says why findings may be missing, and their counts too low.
+ * @param {{evictedClients: number, countedSince?: string}} answer
+ */
+export function gapsNote({ evictedClients, countedSince }) {
+  return h(
+    "p",
+    { class: "dim" },
+    countedSince && [
+      "Counts are complete only since ",
+      time(countedSince),
+      ", when a node last started. ",
+    ],
+    evictedClients > 0 &&
+      `The findings of ${format.count(evictedClients, "client id")} made room for newer ones, so some may be missing.`,
   );
 }
 
 /** @param {Diagnosis} diagnosis */
-export function findingsCard({ findings, missingNodes, evictedClients, subscribed }) {
+export function findingsCard(diagnosis) {
+  const { findings, missingNodes, subscribed } = diagnosis;
   const list = table(
     findings,
     (finding, index) => `${finding.kind} ${index}`,
@@ -77,10 +84,7 @@ export function findingsCard({ findings, missingNodes, evictedClients, subscribe
       { class: "sentence" },
       "The client has no subscription, so it receives no messages. If it should, make it subscribe after each connect that starts a new session.",
     );
-  return [
-    missing(missingNodes),
-    card("Findings", [unsubscribed, list, evictedNote(evictedClients)]),
-  ];
+  return [missing(missingNodes), card("Findings", [unsubscribed, list, gapsNote(diagnosis)])];
 }
 
 /** @param {Diagnosis} diagnosis */

@@ -104,7 +104,7 @@ export function qos(level) {
  */
 export function visible(text) {
   return text.replaceAll(
-    /[\p{Cc}\u200e\u200f\u2028-\u202e\u2066-\u2069]/gu,
+    /[\p{Cc}\u200b\u200e\u200f\u2028-\u202e\u2066-\u2069]/gu,
     (mark) => `\\u{${mark.charCodeAt(0).toString(16)}}`,
   );
 }
@@ -118,16 +118,40 @@ export function visibleLines(text) {
 }
 
 /**
+ * The bytes of a payload. They may be only its beginning.
+ * @param {import("./model.js").Payload} message
+ */
+export function payloadData({ payload, payloadEncoding }) {
+  return payloadEncoding === "base64"
+    ? Uint8Array.from(atob(payload), (character) => character.charCodeAt(0))
+    : new TextEncoder().encode(payload);
+}
+
+const HEX_DIGITS = Array.from({ length: 256 }, (_, byte) => byte.toString(16).padStart(2, "0"));
+
+/**
+ * @param {Uint8Array} data
+ * @param {string} separator
+ */
+export function hex(data, separator) {
+  return Array.from(data, (byte) => HEX_DIGITS[byte]).join(separator);
+}
+
+/**
  * A payload as text, or in hexadecimal if it is not UTF-8.
  * @param {import("./model.js").Payload} message The payload may be only the beginning.
  */
-export function payload({ payload, payloadEncoding, payloadBytes }) {
-  const binary = payloadEncoding === "base64";
-  const data = binary
-    ? Uint8Array.from(atob(payload), (character) => character.charCodeAt(0))
-    : new TextEncoder().encode(payload);
-  const text = binary
-    ? [...data].map((byte) => byte.toString(16).padStart(2, "0")).join(" ")
-    : payload;
-  return { text: data.length < payloadBytes ? `${text}…` : text, binary };
+export function payload(message) {
+  const binary = message.payloadEncoding === "base64";
+  const data = payloadData(message);
+  const text = binary ? hex(data, " ") : message.payload;
+  return { text: data.length < message.payloadBytes ? `${text}…` : text, binary };
+}
+
+/**
+ * The sentences of an answer's warnings, to follow a message.
+ * @param {{warnings?: string[]}} answer
+ */
+export function warnings({ warnings = [] }) {
+  return warnings.map((warning) => ` Warning: ${warning}.`).join("");
 }

@@ -37,20 +37,18 @@ export function healthTone(health) {
 }
 
 /** @param {Overview} overview */
-export function banner({ health, summary, warnings, attention = [], nodes }) {
+export function banner({ health, summary, warnings, attention = [], nodes, groups }) {
+  // Beyond a lost majority or an election, other nodes may serve clients or soon will.
+  const isLocal = nodes.length === 0 || groups.some(({ margin, leader }) => margin < 0 || !leader);
+  const title = {
+    HEALTHY: "Nodes healthy. Clients can connect.",
+    DEGRADED: "Degraded. Clients can connect.",
+    DOWN: isLocal ? "Down. Clients cannot connect to this node." : "Down. No client can connect.",
+  }[health];
   const link =
     nodes.some((node) => node.state !== "UP") &&
     h("a", { href: href("failovers") }, "Failover timeline");
-  const state = notice(
-    TONES[health],
-    h(
-      "span",
-      {},
-      h("b", {}, health === "HEALTHY" ? "Nodes healthy. " : `${format.words(health)}. `),
-      summary,
-    ),
-    link,
-  );
+  const state = notice(TONES[health], h("span", {}, h("b", {}, `${title} `), summary), link);
   const items = [
     ...warnings.map((warning) => h("li", {}, sentence(warning))),
     ...attention.map(condition),

@@ -158,7 +158,9 @@ async function showHealth() {
         ? "Starting"
         : groups.some((group) => group.margin < 0)
           ? "No majority"
-          : "Electing a leader";
+          : groups.some((group) => !group.leader)
+            ? "Electing a leader"
+            : "No node accepts clients";
     state = badge(
       healthTone(health),
       health === "DOWN" ? outage : `${up} of ${format.count(nodes.length, "node")} up`,
@@ -202,7 +204,7 @@ byId("menu").onclick = () =>
 byId("search").onsubmit = (event) => {
   event.preventDefault();
   const search = /** @type {HTMLFormElement} */ (event.currentTarget);
-  location.hash = href("search", { text: String(new FormData(search).get("text")) });
+  location.hash = href("search", { text: String(new FormData(search).get("text")).trim() });
   search.reset();
 };
 byId("skip").onclick = (event) => {

@@ -2,8 +2,14 @@
 
 /**
  * @template Item
- * @typedef {{items: Item[], missingNodes?: string[], _links?: {next?: string}}} List
+ * @typedef {{items: Item[], missingNodes?: string[]}} List
  */
+/**
+ * A part of a list, and the cursor of the next one.
+ * @template Item
+ * @typedef {List<Item> & {next: string | null}} Page
+ */
+/** @typedef {{count: number, upTo: string}} Selection What a request would remove. With `upTo`, it spares later items. */
 /** @typedef {{name: string, role: "viewer" | "operator", anonymous: boolean, node: string}} Session */
 /** @typedef {Record<"messagesIn" | "messagesOut" | "bytesIn" | "bytesOut" | "dropped" | "expired" | "dead", number>} Rates */
 /** @typedef {Record<"limit" | "used" | "mark" | "counted" | "percent", number> & {full: boolean, parts: Record<string, number>}} Memory */
@@ -45,7 +51,7 @@
  *   majorityLost: boolean, clients: {disconnected: number, reconnected: number, reconnectedTo: Record<string, number>,
  *   firstDisconnectedAt?: string, firstReconnectedAt?: string, medianReconnectedAt?: string, lastReconnectedAt?: string,
  *   incomplete: boolean}, id?: number, endedAt?: string, messagesDropped?: number, sessionsEnded?: number,
- *   clientsMissing?: number}} Failover
+ *   clientsMissing?: number, droppedByReason?: Record<string, number>, start?: "ESTIMATED" | "MAJORITY_LOST"}} Failover
  */
 /**
  * @typedef {{id: string, connected: boolean, node?: string, username?: string, sourceIp?: string, mqttVersion?: string,
@@ -70,7 +76,7 @@
  */
 /** @typedef {{payload: string, payloadEncoding: "utf8" | "base64", payloadBytes: number}} Payload */
 /**
- * @typedef {Payload & {topic: string, qos: number, retain: boolean, contentType?: string, responseTopic?: string,
+ * @typedef {Payload & {topic: string, qos: number, retain: boolean, contentType?: string, responseTopic?: string, correlationData?: string,
  *   userProperties?: {name: string, value: string}[], publisher?: string, receivedAt: string, expiresAt?: string}} Message
  */
 /**
@@ -96,7 +102,7 @@
 /**
  * @typedef {{id: string, createdAt: string, state: string, node: string, bytes?: number, failReason?: string,
  *   progress?: {phase: string, percent: number}, contents?: Contents, restored?: Contents, skipped?: Contents,
- *   leftOut?: LeftOut[], restoredUsers?: {count: number, names: string[]}, accessWithheld?: boolean}} Backup
+ *   leftOut?: LeftOut[], restoredUsers?: {count: number, names: string[]}, accessWithheld?: boolean, builtInUsersOff?: boolean}} Backup
  */
 /**
  * @typedef {{name: string, kind: string, node: string, state: string, since: string, backlog: number, backlogBytes: number,
@@ -115,7 +121,7 @@
  */
 /** @typedef {{node: string, level: string}} LogLevel */
 /** @typedef {{id: string, createdAt: string, bytes: number, node: string}} Archive */
-/** @typedef {{name: string, roles: string[], enabled: boolean, mechanisms: string[], clientIds?: string[], attributes?: Record<string, string>}} User */
+/** @typedef {{name: string, roles: string[], deletedRoles?: string[], enabled: boolean, mechanisms: string[], clientIds?: string[], attributes?: Record<string, string>}} User */
 /** @typedef {Record<"topic" | "activity" | "qos" | "retain" | "sharedSubscription" | "sharedGroup", string>} Permission */
 /** @typedef {{id: string, permissions: Permission[]}} Role */
 /** @typedef {{sha256: string, revokedAt: string, revokedBy: string, note?: string}} RevokedCertificate */
@@ -124,17 +130,17 @@
  * @typedef {{findings: Finding[],
  *   counters: {received: number, sent: number, inFlight: number, maxInFlight: number, lastPacketAt: string | null},
  *   permissions: {detail: string, rules: (Permission & {role: string})[]}, certificateSha256?: string, evictedClients: number,
- *   missingNodes?: string[], subscribed?: boolean}} Diagnosis
+ *   missingNodes?: string[], subscribed?: boolean, countedSince?: string}} Diagnosis
  */
 /** @typedef {{kind: string, count: number, lastAt: string, detail: string, remedy: string}} Finding */
 /** @typedef {{clientId: string, connected: boolean, exactId: boolean, findings: Finding[]}} ClientFindings */
 /**
- * @typedef {List<ClientFindings> & {total: number, kinds: {kind: string, clients: number, count: number}[], truncated: boolean,
- *   evictedClients: number}} FindingList
+ * @typedef {Page<ClientFindings> & {total: number, kinds: {kind: string, clients: number, count: number}[], truncated: boolean,
+ *   evictedClients: number, countedSince?: string}} FindingList
  */
 /**
- * @typedef {{items: {clientId: string, username?: string, disconnectedAt?: string, messageQueueSize: number}[]} &
- *   Record<"total" | "messages" | "reconnected" | "undated", number>} Abandoned
+ * @typedef {Page<{clientId: string, username?: string, disconnectedAt?: string, messageQueueSize: number}> &
+ *   Record<"total" | "messages" | "reconnected" | "undated", number> & {upTo: string}} Abandoned
  */
 /** @typedef {{name: string, messagesPerSecond: number, bytesPerSecond: number}} BusiestRow */
 /** @typedef {Record<"topics" | "publishers" | "subscribers", BusiestRow[]> & {missingNodes: string[]}} Busiest */

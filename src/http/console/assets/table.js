@@ -1,22 +1,23 @@
 // Tables that can be sorted by any column, and exported as CSV.
 
 import * as api from "./api.js";
+import { exportList } from "./csv.js";
 import { h, patch } from "./dom.js";
 import * as format from "./format.js";
-import { dim, empty, messageOf, toast } from "./widgets.js";
+import { dim, empty, payload } from "./widgets.js";
 
+/** @import { Export } from "./csv.js" */
 /** @import { Child } from "./dom.js" */
+/** @import { Payload } from "./model.js" */
 /**
  * A phone leaves the `minor` columns out, and shows the others side by side.
  * @template Row
  * @typedef {[title: string, cell: (row: Row) => Child, style?: "number" | "actions" | "wide" | "widest" | "minor" | "minor number"]} Column
  */
-/**
- * `name` is that of the file. With `path`, the export reads all pages of that list instead of the rows that are shown.
- * @typedef {{name: string, path?: string, query?: api.Query, total?: number}} Export
- */
 
-const EXPORTED_ROWS_MAX = 100_000;
+/** @type {Column<Payload>} A message's payload. An export has all its bytes, and not what the page shows. */
+export const PAYLOAD = ["Payload", payload, "wide"];
+
 const COLLATOR = new Intl.Collator("en", { numeric: true });
 
 /** @type {Map<string, {column: number, direction: number}>} The chosen order of each table, by its titles. */
@@ -156,35 +157,13 @@ const exporting = new WeakSet();
  * @param {Column<Row>[]} shown
  * @param {Export} file
  */
-async function exportRows(button, rows, shown, { name, path, query }) {
+async function exportRows(button, rows, shown, file) {
   if (exporting.has(button)) return;
   exporting.add(button);
-  const columns = shown.filter(([, , style]) => style !== "actions");
-  const values = (/** @type {Row} */ row) => columns.map((column) => valueOf(cellOf(row, column)));
-  try {
-    const { saveCsv } = await import("./csv.js");
-    const lines = path ? [] : rows.map(values);
-    /** @type {string | null} */
-    let cursor = null;
-    while (path && lines.length < EXPORTED_ROWS_MAX) {
-      const { items, next } = await api.page(path, {
-        ...query,
-        limit: Math.max(50, Math.min(2500, EXPORTED_ROWS_MAX - lines.length)),
-        cursor,
-      });
-      lines.push(...items.map(values));
-      cursor = next;
-      if (!cursor) break;
-      toast(`Exporting… ${format.count(lines.length, "row")}`);
-    }
-    saveCsv(name, [columns.map(([title]) => title), ...lines]);
-    toast(
-      cursor
-        ? `Exported only the first ${format.count(lines.length, "row")}. The command line lists all.`
-        : `Exported ${format.count(lines.length, "row")}.`,
-    );
-  } catch (error) {
-    toast(`The export failed. ${messageOf(error)}`);
-  }
+  const isPayload = (/** @type {unknown} */ column) => column === PAYLOAD;
+  const columns = shown.filter((column) => column[2] !== "actions" && !isPayload(column));
+  const titles = columns.map(([title]) => title);
+  const lineOf = (/** @type {Row} */ row) => columns.map((column) => valueOf(cellOf(row, column)));
+  await exportList(file, rows, titles, lineOf, shown.some(isPayload));
   exporting.delete(button);
 }

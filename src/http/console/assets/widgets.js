@@ -138,11 +138,23 @@ export function badge(tone, text) {
 }
 
 /**
- * Text that a client chose, such as an id or a topic.
+ * Text that a client chose, such as an id or a topic. White space at its ends is marked.
  * @param {string | null | undefined} text
  */
 export function code(text) {
-  return text == null ? dim("–") : h("code", {}, format.visible(text));
+  if (text == null) return dim("–");
+  const shown = format.visible(text);
+  const start = shown.length - shown.trimStart().length;
+  const end = start + shown.trim().length;
+  const space = (/** @type {string} */ part) =>
+    part && h("span", { class: "space", title: "White space" }, part);
+  return h(
+    "code",
+    {},
+    space(shown.slice(0, start)),
+    shown.slice(start, end),
+    space(shown.slice(end)),
+  );
 }
 
 /** @param {boolean} connected */
@@ -245,17 +257,22 @@ export function tiles(entries) {
  * @param {string} page
  * @param {URLSearchParams} query
  * @param {string | null} next
+ * @param {string} [name] That of the position in the address, if the page has two lists.
  */
-export function pager(page, query, next) {
-  const link = (/** @type {string | null} */ cursor, /** @type {string} */ text) =>
-    h("a", { class: "button", href: href(page, { ...Object.fromEntries(query), cursor }) }, text);
-  if (!next && !query.has("cursor")) return null;
+export function pager(page, query, next, name = "cursor") {
+  const link = (/** @type {string | null} */ position, /** @type {string} */ text) =>
+    h(
+      "a",
+      { class: "button", href: href(page, { ...Object.fromEntries(query), [name]: position }) },
+      text,
+    );
+  if (!next && !query.has(name)) return null;
   const note = dim("Sorting applies to this page.");
   return h(
     "nav",
     { class: "actions pager", "aria-label": "Pages" },
     note,
-    query.has("cursor") && link(null, "First page"),
+    query.has(name) && link(null, "First page"),
     next && link(next, "Next page"),
   );
 }
@@ -292,6 +309,21 @@ export function choice(label, name, options, selected) {
 }
 
 /**
+ * Removes the white space around what was typed or pasted. A password stays as it is, and so does a name that the page filled in.
+ * @param {HTMLFormElement} element
+ */
+function trimFields(element) {
+  for (const input of element.querySelectorAll("input"))
+    if (input.type === "text" && input.name !== "password" && input.value !== input.defaultValue)
+      input.value = input.value.trim();
+}
+
+/** @param {FormData} data */
+export function valuesOf(data) {
+  return Object.fromEntries([...data].map(([name, value]) => [name, String(value)]));
+}
+
+/**
  * A form that shows the error of `submit`, and ignores a second submission while the first one runs.
  * @param {Attributes} attributes
  * @param {(values: Record<string, string>, data: FormData) => unknown} submit
@@ -302,59 +334,19 @@ export function form(attributes, submit, ...content) {
   const element = h("form", attributes, ...content, problem);
   element.onsubmit = async (event) => {
     event.preventDefault();
-    if (element.ariaBusy) return;
+    trimFields(element);
+    if (element.ariaBusy || !element.reportValidity()) return;
     element.ariaBusy = "true";
     patch(problem);
     try {
       const data = new FormData(element);
-      await submit(
-        Object.fromEntries([...data].map(([name, value]) => [name, String(value)])),
-        data,
-      );
+      await submit(valuesOf(data), data);
     } catch (error) {
       patch(problem, notice("bad", messageOf(error)));
     }
     element.ariaBusy = null;
   };
   return element;
-}
-
-/**
- * A button for operators that asks before it makes a change. Viewers do not see it.
- * @param {Context} context
- * @param {object} options
- * @param {string} options.label The text of both the button and its confirmation.
- * @param {Child} options.title
- * @param {() => Child} options.body The consequences, and any fields.
- * @param {(values: Record<string, string>, data: FormData) => Promise<string>} options.run Resolves with a message.
- * @param {() => unknown} [options.then]
- * @param {boolean} [options.harmless]
- */
-export function action(context, { label, title, body, run, then, harmless }) {
-  const ask = () => {
-    const dialog = h("dialog", { "aria-labelledby": "dialog-title" });
-    dialog.onclose = () => dialog.remove();
-    /** @type {(values: Record<string, string>, data: FormData) => Promise<void>} */
-    const submit = async (values, data) => {
-      toast(await run(values, data));
-      dialog.close();
-      then?.();
-    };
-    const cancel = h("button", { type: "button", onclick: () => dialog.close() }, "Cancel");
-    const buttons = h(
-      "div",
-      { class: "actions" },
-      cancel,
-      h("button", { class: harmless ? "primary" : "danger" }, label),
-    );
-    dialog.append(
-      form({ class: "stack" }, submit, h("h2", { id: "dialog-title" }, title), body(), buttons),
-    );
-    context.signal.addEventListener("abort", () => dialog.close());
-    document.body.append(dialog);
-    dialog.showModal();
-  };
-  return context.operator && h("button", { type: "button", onclick: ask }, label);
 }
 
 /**
@@ -376,7 +368,8 @@ export function download(context, path) {
 export function toast(text) {
   const message = h("p", {}, format.visible(text));
   byId("toast").replaceChildren(message);
-  setTimeout(() => message.remove(), 6000);
+  // A long message has a warning, which needs time to be read.
+  setTimeout(() => message.remove(), Math.max(6000, text.length * 80));
 }
 
 /** @param {string[] | undefined} nodes The nodes whose data is missing from an answer. */

@@ -20,6 +20,9 @@ const WEEK_STEPS_MAX: usize = (SECONDS_MAX / WEEK_STEP_SECONDS) as usize;
 const POINTS_MAX: u32 = 300;
 /// An older reading no longer counts.
 const FRESH_MS: u64 = 2_500;
+/// How many readings of a node wait for a sample. The clocks of the nodes tick apart, so two can
+/// arrive between two samples, and none before the next.
+const UNCOUNTED_MAX: usize = 2;
 
 /// Events per second.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize, ToSchema)]
@@ -216,6 +219,8 @@ pub(crate) struct Samples {
     week: BTreeMap<u64, Step>,
     /// Each node's last reading, and when it arrived.
     readings: BTreeMap<NodeId, (Reading, ConnectRates, u64)>,
+    /// The rates that no sample has counted. Each counts once, so that a chart sums to the events.
+    uncounted: BTreeMap<NodeId, VecDeque<(Rates, ConnectRates)>>,
 }
 
 impl Samples {
@@ -226,6 +231,15 @@ impl Samples {
         connects: ConnectRates,
         now_ms: u64,
     ) {
+        let uncounted = self.uncounted.entry(node).or_default();
+        if uncounted.len() >= UNCOUNTED_MAX
+            && let Some(last) = uncounted.back_mut()
+        {
+            last.0.add(&reading.per_second);
+            last.1.add(&connects);
+        } else {
+            uncounted.push_back((reading.per_second, connects));
+        }
         self.readings.insert(node, (reading, connects, now_ms));
     }
 
@@ -278,7 +292,14 @@ impl Samples {
         if self.history.len() >= HOUR_SECONDS as usize {
             self.history.pop_front();
         }
-        let (rates, queued) = self.sums(now_ms);
+        let (_, queued) = self.sums(now_ms);
+        let mut rates = Rates::default();
+        let mut connects = ConnectRates::default();
+        for reading in self.uncounted.values_mut().filter_map(VecDeque::pop_front) {
+            rates.add(&reading.0);
+            connects.add(&reading.1);
+        }
+        self.uncounted.retain(|_, readings| !readings.is_empty());
         let connections = connections
             .into_iter()
             .filter_map(|(node, count)| Some((node, count?)))
@@ -286,7 +307,7 @@ impl Samples {
         let sample = Sample {
             at_ms: now_ms,
             rates,
-            connects: self.connects(now_ms),
+            connects,
             queued: stored + queued,
             connections,
         };
@@ -436,7 +457,7 @@ mod tests {
     }
 
     #[test]
-    fn a_silent_node_stops_counting_and_keeps_its_history() {
+    fn the_last_reading_of_a_silent_node_counts_once() {
         let mut samples = Samples::default();
         let connects = ConnectRates::between([0, 10], [8, 12], 2_000);
         samples.set_reading(2, reading(5.0), connects, 1_000);
@@ -451,15 +472,28 @@ mod tests {
         let series = samples.series(60, &names(), 4_000);
         assert_eq!(
             (series.times, series.messages_in),
-            (vec![1, 2, 3, 4], vec![6.0, 6.0, 6.0, 1.0])
+            (vec![1, 2, 3, 4], vec![6.0, 1.0, 1.0, 1.0])
         );
-        assert_eq!(series.connects_accepted, [8.0, 8.0, 8.0, 4.0]);
-        assert_eq!(series.connects_refused, [2.0, 2.0, 2.0, 1.0]);
+        assert_eq!(series.connects_accepted, [8.0, 4.0, 4.0, 4.0]);
+        assert_eq!(series.connects_refused, [2.0, 1.0, 1.0, 1.0]);
         assert_eq!(series.connections["b"], [1.0, 2.0, 3.0, 0.0]);
         assert_eq!(
             series.unknown_connections,
             [("b".to_owned(), vec![4])].into()
         );
+    }
+
+    #[test]
+    fn readings_that_arrive_unevenly_are_all_counted() {
+        let mut samples = Samples::default();
+        for (second, arrivals) in (1..).zip([1, 2, 0, 1, 4, 0, 0]) {
+            for _ in 0..arrivals {
+                samples.set_reading(1, reading(1.0), ConnectRates::default(), second * 1_000);
+            }
+            samples.take(vec![(1, Some(0))], 0, second * 1_000);
+        }
+        let series = samples.series(60, &names(), 7_000);
+        assert_eq!(series.messages_in, [1.0, 1.0, 1.0, 1.0, 1.0, 3.0, 0.0]);
     }
 
     #[test]

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use troupemq_core::replica::Incarnation;
-use troupemq_server::addon::cluster_events::{self as recorded, Cause, EARLY_MS};
+use troupemq_server::addon::cluster_events::{self as recorded, Cause, EARLY_MS, UnseenStart};
 use utoipa::ToSchema;
 
 use super::{Recorder, Timestamp};
@@ -25,6 +25,9 @@ pub struct TimelineEntry {
     pub id: Option<u64>,
     #[serde(flatten)]
     pub failover: Failover,
+    /// What `startedAt` is, if no other node saw the failover begin.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub start: Option<FailoverStart>,
     /// When all clients were back, or none had returned for a minute.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ended_at: Option<Timestamp>,
@@ -82,6 +85,16 @@ pub enum FailoverCause {
     Drained,
     /// It drained and then stopped.
     Stopped,
+}
+
+/// The meaning of a start that no other node saw.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "SCREAMING_SNAKE_CASE")]
+pub enum FailoverStart {
+    /// It is the node's last known sign of life, so the durations are upper bounds.
+    Estimated,
+    /// The node kept running, but reached no majority from then on.
+    MajorityLost,
 }
 
 /// A new leader of a Raft group. `to` and `at` are absent while the group has none.
@@ -181,6 +194,7 @@ impl From<Failover> for TimelineEntry {
         Self {
             id: None,
             failover,
+            start: None,
             ended_at: None,
             messages_dropped: None,
             dropped_by_reason: BTreeMap::new(),
@@ -215,6 +229,10 @@ impl Recorder {
             entries.push(TimelineEntry {
                 id: Some(it.id),
                 failover: it.into(),
+                start: it.unseen_start.map(|start| match start {
+                    UnseenStart::Estimated => FailoverStart::Estimated,
+                    UnseenStart::MajorityLost => FailoverStart::MajorityLost,
+                }),
                 ended_at: it.ended_ms.map(|at_ms| Timestamp(it.wall_ms(at_ms))),
                 messages_dropped: Some(it.messages_dropped()),
                 dropped_by_reason: it.dropped_by_reason(),

@@ -1,11 +1,11 @@
 // Lists the sessions that have been offline for long, and deletes them together.
 
 import * as api from "../api.js";
+import { action } from "../confirm.js";
 import { h } from "../dom.js";
 import * as format from "../format.js";
 import { table } from "../table.js";
 import {
-  action,
   card,
   clientLink,
   code,
@@ -15,6 +15,7 @@ import {
   href,
   live,
   notice,
+  pager,
   time,
 } from "../widgets.js";
 
@@ -52,6 +53,13 @@ export default function abandoned(context) {
   const then = () => region.refresh();
   const amount = (/** @type {Abandoned} */ { total, messages }) =>
     `${format.count(total, "session")} with ${format.count(messages, "queued message")}`;
+  /** @type {(found: Abandoned) => Promise<string>} */
+  const removeFound = async ({ total, upTo }) => {
+    /** @type {Abandoned} */
+    const deleted = await api.send("DELETE", PATH, { query: { ...query, upTo } });
+    const rest = total - deleted.total;
+    return `Deleted ${amount(deleted)}.${rest > 0 ? ` The other ${format.number(rest)} had reconnected or were gone.` : ""}`;
+  };
   const remove = (/** @type {Abandoned} */ found) =>
     action(context, {
       label: "Delete all",
@@ -60,18 +68,21 @@ export default function abandoned(context) {
         h(
           "p",
           {},
-          "Every session that matches ",
+          "The sessions that this search for ",
           code(query.clientId || "*"),
-          ` and has been offline for ${format.count(Number(days), "day")} by now is deleted, also if it is not listed. This cannot be undone.`,
+          " has found are deleted, also those on other pages. One whose client has connected since stays. This cannot be undone.",
         ),
-      run: async () => `Deleted ${amount(await api.send("DELETE", PATH, { query }))}.`,
+      run: () => removeFound(found),
       then,
     });
   // The search reads all sessions, so it is not repeated.
   const region = live(
     context,
-    () => api.get(PATH, query),
-    (/** @type {Abandoned} */ found) => [
+    async () =>
+      /** @type {Abandoned} */ (
+        await api.page(PATH, { ...query, cursor: context.query.get("cursor") })
+      ),
+    (found) => [
       found.undated > 0 &&
         notice(
           "plain",
@@ -79,18 +90,21 @@ export default function abandoned(context) {
         ),
       card(
         "Sessions",
-        table(
-          found.items,
-          (session) => session.clientId,
-          [
-            ["Client id", (session) => clientLink(session.clientId)],
-            ["User", (session) => code(session.username), "minor"],
-            ["Offline since", (session) => time(session.disconnectedAt)],
-            ["Queued", (session) => format.number(session.messageQueueSize), "number"],
-          ],
-          "No session matches.",
-          { name: "abandoned-sessions", total: found.total },
-        ),
+        [
+          table(
+            found.items,
+            (session) => session.clientId,
+            [
+              ["Client id", (session) => clientLink(session.clientId)],
+              ["User", (session) => code(session.username), "minor"],
+              ["Offline since", (session) => time(session.disconnectedAt)],
+              ["Queued", (session) => format.number(session.messageQueueSize), "number"],
+            ],
+            "No session matches.",
+            { name: "abandoned-sessions", path: PATH, query, total: found.total },
+          ),
+          pager("abandoned", context.query, found.next),
+        ],
         found.total > 0 && remove(found),
       ),
     ],

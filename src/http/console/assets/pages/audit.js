@@ -1,18 +1,30 @@
-// The latest entries of all nodes' audit logs.
+// The entries of all nodes' audit logs.
 
 import * as api from "../api.js";
 import { h } from "../dom.js";
 import * as format from "../format.js";
 import { table } from "../table.js";
-import { badge, card, code, dim, empty, heading, href, live, missing, time } from "../widgets.js";
+import {
+  badge,
+  card,
+  code,
+  dim,
+  empty,
+  heading,
+  href,
+  live,
+  missing,
+  pager,
+  time,
+} from "../widgets.js";
 
-/** @import { AuditEntry, List } from "../model.js" */
+/** @import { AuditEntry, Page } from "../model.js" */
 
-const ENTRIES = 500;
+const PATH = "management/audit-log";
 
 /** @param {import("../widgets.js").Context} context */
 export default function audit(context) {
-  const description = `Who changed or downloaded what, from the latest ${ENTRIES} entries of all nodes.`;
+  const description = "Who changed or downloaded what, on all nodes. Newest first.";
   const showsAll = context.query.has("logins");
   if (!context.operator)
     return [
@@ -22,13 +34,12 @@ export default function audit(context) {
   // Each read adds an entry, so the list is loaded only on request.
   const region = live(
     context,
-    () => api.get("management/audit-log", { limit: ENTRIES }),
-    (/** @type {List<AuditEntry>} */ { items, missingNodes }) => [
+    () => api.page(PATH, { logins: showsAll, cursor: context.query.get("cursor") }),
+    (/** @type {Page<AuditEntry>} */ { items, next, missingNodes }) => [
       missing(missingNodes),
-      card(
-        "Entries",
+      card("Entries", [
         table(
-          items.filter((entry) => showsAll || !isRoutine(entry)),
+          items,
           (_, index) => index,
           [
             ["Time", (entry) => time(entry.time)],
@@ -37,10 +48,11 @@ export default function audit(context) {
             ["Address", (entry) => entry.address ?? dim("–")],
             ["Node", (entry) => entry.node],
           ],
-          "There are no recent changes, or security/rest-api-audit-log is turned off.",
-          { name: "audit-log" },
+          "The log has no changes, or security/rest-api-audit-log is turned off.",
+          { name: "audit-log", path: PATH, query: { logins: showsAll } },
         ),
-      ),
+        pager("audit", context.query, next),
+      ]),
     ],
     0,
   );
@@ -53,18 +65,6 @@ export default function audit(context) {
     heading("Audit log", description, toggle, h("button", { onclick: region.refresh }, "Reload")),
     region.element,
   ];
-}
-
-/**
- * Whether an entry is a successful login or logout, or a read of the audit log.
- * @param {AuditEntry} entry
- */
-function isRoutine({ path, status }) {
-  return (
-    status !== null &&
-    status < 400 &&
-    /^\/api\/v1\/(auth\/log(in|out)|auth\/oidc\/callback|management\/audit-log)(\?|$)/.test(path)
-  );
 }
 
 /** @param {AuditEntry} entry It opens to show the request. */

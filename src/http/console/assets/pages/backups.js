@@ -1,11 +1,11 @@
 // Creates, uploads, downloads and restores backups.
 
 import * as api from "../api.js";
+import { action } from "../confirm.js";
 import { h } from "../dom.js";
 import * as format from "../format.js";
 import { table } from "../table.js";
 import {
-  action,
   badge,
   card,
   code,
@@ -48,7 +48,7 @@ export default function backups(context) {
       h("p", {}, "The file is checked and listed. Nothing is restored yet."),
       field("Backup file", "file", { type: "file", required: true }),
     ],
-    run: async (_, data) =>
+    run: async (_, { data }) =>
       `Uploaded as ${(await api.send("POST", "management/files/backups", { body: /** @type {File} */ (data.get("file")) })).backup.id}.`,
     then,
   });
@@ -74,7 +74,7 @@ export default function backups(context) {
         }),
         field("Leave them out in any case", "withoutAccess", { type: "checkbox" }),
       ],
-      run: (_, data) => {
+      run: (_, { data }) => {
         const asked = data.has("withAccess") ? "true" : null;
         const access = data.has("withoutAccess") ? "false" : asked;
         return api.send("POST", path, { query: { access } }).then(() => `Restoring ${id}.`);
@@ -195,6 +195,8 @@ function describe(backup) {
     restored && h("div", {}, dim(`Restored: ${list(restored)}`)),
     skipped && h("div", {}, dim(`Already present or expired: ${list(skipped)}`)),
     restoredUsers && describeUsers(restoredUsers),
+    backup.builtInUsersOff &&
+      h("div", {}, "They cannot log in, because built-in users are off in config.xml."),
     backup.accessWithheld &&
       h("div", {}, "Users, roles and bans stay as they are, because this cluster made the backup."),
     failReason && h("div", {}, failReason),

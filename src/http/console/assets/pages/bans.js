@@ -1,11 +1,12 @@
 // Banned client ids and addresses.
 
-import { banAction } from "../actions.js";
+import { banAction, describeBan } from "../actions.js";
 import * as api from "../api.js";
+import { action } from "../confirm.js";
 import { h } from "../dom.js";
 import * as format from "../format.js";
 import { table } from "../table.js";
-import { action, card, clientLink, code, dim, heading, live, pager, time } from "../widgets.js";
+import { card, clientLink, code, dim, heading, live, pager, time } from "../widgets.js";
 
 /** @import { Ban } from "../model.js" */
 
@@ -18,9 +19,17 @@ export default function bans(context) {
       label: "Remove",
       title: ["Remove the ban of ", code(clientId ?? address), "?"],
       harmless: true,
-      body: () => h("p", {}, "Matching clients may connect again."),
-      run: async () => {
-        await api.send("DELETE", "mqtt/bans", { query: { clientId, address } });
+      load: () => api.getForChange("mqtt/ban", { clientId, address }),
+      body: ({ value: { ban } }) =>
+        h(
+          "p",
+          {},
+          ban && `It is banned ${describeBan(ban)} `,
+          "Matching clients may then connect again.",
+        ),
+      run: async (_, { loaded: { value, headers } }) => {
+        const query = { clientId, address };
+        await api.send("DELETE", "mqtt/bans", { query, headers: value.ban ? headers : api.IF_NEW });
         return `Removed the ban of ${clientId ?? address}.`;
       },
       then,
@@ -34,6 +43,7 @@ export default function bans(context) {
           "Client id or address",
           (ban) => (ban.clientId == null ? code(ban.address) : clientLink(ban.clientId)),
         ],
+        ["Kind", (ban) => (ban.clientId == null ? "Address" : "Client id")],
         [
           "Banned by",
           (ban) =>

@@ -3,10 +3,11 @@
 import { accessIsOff, loadAccess } from "../access.js";
 import { revokeAction } from "../actions.js";
 import * as api from "../api.js";
+import { action } from "../confirm.js";
 import { h, patch } from "../dom.js";
 import * as format from "../format.js";
 import { table } from "../table.js";
-import { action, card, code, dim, heading, live, pager, time } from "../widgets.js";
+import { card, code, dim, heading, live, pager, time } from "../widgets.js";
 
 /** @import { RevokedCertificate } from "../model.js" */
 

@@ -1,12 +1,12 @@
 // KubeMQ channels, and the messages of one.
 
-import { PEEK } from "../actions.js";
+import { loadQueue, purgeAction } from "../actions.js";
 import * as api from "../api.js";
+import { action } from "../confirm.js";
 import { h } from "../dom.js";
 import * as format from "../format.js";
-import { table } from "../table.js";
+import { PAYLOAD, table } from "../table.js";
 import {
-  action,
   card,
   code,
   dim,
@@ -16,12 +16,11 @@ import {
   live,
   notice,
   pager,
-  payload,
   size,
   time,
 } from "../widgets.js";
 
-/** @import { Channel, ChannelMessage, List } from "../model.js" */
+/** @import { Channel, ChannelMessage, Page, Selection } from "../model.js" */
 /** @import { Context } from "../widgets.js" */
 
 /** The other types hold no messages. */
@@ -37,7 +36,13 @@ export default function channels(context) {
     action(context, {
       label: "Delete",
       title: ["Delete the channel ", code(name), "?"],
-      body: () => h("p", {}, "Its messages and counts are deleted. This cannot be undone."),
+      load: () => api.get(api.path`kubemq/channels/${type}/${name}`),
+      body: (/** @type {{channel: Channel}} */ { channel }) =>
+        h(
+          "p",
+          {},
+          `It holds ${format.count(channel.messages, "message")} now. They are deleted with its counts, and so are any that arrive meanwhile. This cannot be undone.`,
+        ),
       run: () =>
         api
           .send("DELETE", api.path`kubemq/channels/${type}/${name}`)
@@ -99,31 +104,26 @@ function one(context, type, name) {
   const path = api.path`kubemq/channels/${type}/${name}/messages`;
   /** @returns {unknown} */
   const then = () => region.refresh();
-  const purge = () =>
-    action(context, {
-      label: "Purge",
-      title: ["Purge ", code(name), "?"],
-      body: () =>
-        h("p", {}, "Its messages are deleted and never delivered. This cannot be undone."),
-      run: async () =>
-        `Removed ${format.count((await api.send("DELETE", path)).removed, "message")}.`,
-      then,
-    });
+  const spared = "Those that are delayed or in flight are not among them, and stay.";
   const sendBack = () =>
     action(context, {
       label: "Send back",
       title: ["Send the messages of ", code(name), " back?"],
       harmless: true,
-      body: () => [
+      load: () => /** @type {Promise<Selection>} */ (api.get(`${path}/count`)),
+      body: ({ count }) => [
         h(
           "p",
           {},
-          "Each dead letter moves to the queue that it came from. There it has no limit on its deliveries. Other messages stay.",
+          `Of the ${format.count(count, "waiting message")}, each dead letter moves to the queue that it came from. There it has no limit on its deliveries. Other messages stay.`,
         ),
-        field("Or move all messages to this queue (optional)", "to"),
+        field("Or move all messages to this queue (optional)", "to", { placeholder: "jobs.retry" }),
       ],
-      run: async ({ to }) =>
-        `Sent ${format.count((await api.send("POST", api.path`kubemq/channels/${type}/${name}/return`, { query: { to } })).returned, "message")} back.`,
+      run: async ({ to }, { loaded: { upTo } }) => {
+        const route = api.path`kubemq/channels/${type}/${name}/return`;
+        const answer = await api.send("POST", route, { query: { to, upTo } });
+        return `Sent ${format.count(answer.returned, "message")} ${to ? `to ${answer.to ?? to}` : "back"}.`;
+      },
       then,
     });
   const messageTable = (/** @type {ChannelMessage[]} */ items) =>
@@ -134,8 +134,16 @@ function one(context, type, name) {
         ["Sequence", (message) => message.sequence],
         ["Received", (message) => time(message.receivedAt)],
         ["Sender", (message) => code(message.clientId || null)],
-        ["Metadata", (message) => code(message.metadata.slice(0, 200) || null)],
-        ["Payload", payload, "wide"],
+        [
+          "Metadata",
+          ({ metadata }) =>
+            h(
+              "data",
+              { value: metadata },
+              code(metadata.length > 200 ? `${metadata.slice(0, 200)}…` : metadata || null),
+            ),
+        ],
+        PAYLOAD,
         ["Size", (message) => size(message.payloadBytes), "number"],
       ],
       context.query.has("cursor")
@@ -143,14 +151,18 @@ function one(context, type, name) {
         : "The channel holds no messages.",
       { name: "messages", path },
     );
-  const load = () => api.find(path, { limit: PEEK, cursor: context.query.get("cursor") });
-  const region = live(context, load, (/** @type {List<ChannelMessage> | null} */ list) =>
+  const load = () => loadQueue(context, path);
+  const region = live(context, load, (/** @type {Page<ChannelMessage> | null} */ list) =>
     list === null
       ? notice("plain", "This channel does not exist.")
       : card(
           "Messages",
-          [messageTable(list.items), pager("channels", context.query, api.nextCursor(list))],
-          type === "queues" && list.items.length > 0 && [sendBack(), purge()],
+          [messageTable(list.items), pager("channels", context.query, list.next)],
+          type === "queues" &&
+            list.items.length > 0 && [
+              sendBack(),
+              purgeAction(context, { path, owner: name, spared, then }),
+            ],
         ),
   );
   return [

@@ -9,12 +9,12 @@ import {
   traceAction,
 } from "../actions.js";
 import * as api from "../api.js";
+import { action } from "../confirm.js";
 import { checkCard, counterTiles, findingsCard, permissionsCard } from "../diagnosis.js";
 import { h, patch } from "../dom.js";
 import * as format from "../format.js";
 import { table } from "../table.js";
 import {
-  action,
   badge,
   card,
   choice,
@@ -29,10 +29,11 @@ import {
   messageOf,
   mountPointLink,
   notice,
+  pager,
   time,
 } from "../widgets.js";
 
-/** @import { Client, ClientEvent, Diagnosis, List, Message, Subscription } from "../model.js" */
+/** @import { Client, ClientEvent, Diagnosis, List, Message, Page, Subscription } from "../model.js" */
 
 const NEVER_EXPIRES = 0xffff_ffff;
 const SUBSCRIPTIONS_SHOWN = 200;
@@ -45,11 +46,11 @@ export default function client(context) {
   /** @returns {unknown} */
   const then = () => region.refresh();
 
-  /** @returns {Promise<[{client: Client} | null, List<Subscription> | null, List<Message> | null, List<ClientEvent>]>} */
+  /** @returns {Promise<[{client: Client} | null, Subscription[] | null, Page<Message> | null, List<ClientEvent>]>} */
   const loadSession = () =>
     Promise.all([
       api.find(path),
-      api.find(`${path}/subscriptions`),
+      api.all(`${path}/subscriptions`).catch(api.nullIfMissing),
       loadQueue(context, `${path}/queue`),
       api.get(`${path}/events`),
     ]);
@@ -82,11 +83,12 @@ export default function client(context) {
     action(context, {
       label: "Delete session",
       title: ["Delete the session of ", code(id), "?"],
-      body: () => [
+      load: () => Promise.all([api.get(`${path}/queue/count`), api.all(`${path}/subscriptions`)]),
+      body: ([queued, subscriptions]) => [
         h(
           "p",
           {},
-          "The client is disconnected. Its subscriptions and queued messages are deleted. This cannot be undone.",
+          `The client is disconnected. Its ${format.count(subscriptions.length, "subscription")} and ${format.count(queued.count, "queued message")} are deleted, and so are any that arrive meanwhile. This cannot be undone.`,
         ),
         will(),
       ],
@@ -106,7 +108,7 @@ export default function client(context) {
         h(
           "p",
           {},
-          "The client gets the messages that are published from now on. It needs the permission for the filter.",
+          "The client gets the messages that are published from now on. It needs the permission for the filter. A subscription to the same filter is replaced.",
         ),
         field("Topic filter", "topicFilter", { required: true, value: mountPoint }),
         choice(
@@ -177,17 +179,19 @@ export default function client(context) {
       client.messageQueueSize > 0
         ? "The queued messages are in memory and cannot be shown."
         : "No messages are waiting for this client.";
-    const all = subscriptions?.items ?? [];
-    const part =
-      all.length > SUBSCRIPTIONS_SHOWN &&
-      dim(`The first ${SUBSCRIPTIONS_SHOWN} of ${format.number(all.length)}`);
+    const all = subscriptions ?? [];
+    const first = Number(context.query.get("from")) || 0;
+    const end = first + SUBSCRIPTIONS_SHOWN;
+    const file = { name: "subscriptions", path: `${path}/subscriptions`, total: all.length };
     patch(
       lower,
       counterTiles(diagnosis),
       card(
         "Subscriptions",
-        subscriptionTable(all.slice(0, SUBSCRIPTIONS_SHOWN), context.operator && unsubscribe),
-        part,
+        [
+          subscriptionTable(all.slice(first, end), context.operator && unsubscribe, file),
+          pager("client", context.query, end < all.length ? String(end) : null, "from"),
+        ],
         subscribe(client),
       ),
       permissionsCard(diagnosis),
@@ -196,6 +200,7 @@ export default function client(context) {
         page: "client",
         path: `${path}/queue`,
         owner: id,
+        spared: "Those that the client has been sent stay until it acknowledges them.",
         length: client.messageQueueSize,
         list: queue,
         ifEmpty,
@@ -275,8 +280,9 @@ function details({
 /**
  * @param {Subscription[]} subscriptions
  * @param {false | ((subscription: Subscription) => import("../dom.js").Child)} actions
+ * @param {import("../csv.js").Export} file
  */
-function subscriptionTable(subscriptions, actions) {
+function subscriptionTable(subscriptions, actions, file) {
   const options = (
     /** @type {Subscription} */ {
       noLocal,
@@ -307,7 +313,8 @@ function subscriptionTable(subscriptions, actions) {
       ["Options", (subscription) => options(subscription) || dim("–")],
       actions && ["Actions", actions, "actions"],
     ],
-    "The client has no subscriptions.",
+    file.total ? "There are no further subscriptions." : "The client has no subscriptions.",
+    file,
   );
 }
 

@@ -1,11 +1,11 @@
 // The state and backlog of each connector.
 
-import { loadQueue, queueCard } from "../actions.js";
+import { loadQueue, purgeAction, queueCard } from "../actions.js";
 import * as api from "../api.js";
-import { h } from "../dom.js";
+import { action } from "../confirm.js";
+import { h, patch } from "../dom.js";
 import * as format from "../format.js";
 import {
-  action,
   badge,
   card,
   code,
@@ -15,16 +15,18 @@ import {
   heading,
   href,
   live,
+  messageOf,
   meter,
   missing,
   notice,
   time,
 } from "../widgets.js";
 
-/** @import { Connector, List, Message } from "../model.js" */
+/** @import { Connector, List, Message, Page } from "../model.js" */
 
 /** @type {Record<string, import("../widgets.js").Tone>} */
 const TONES = { RUNNING: "good", STARTING: "warn", UNCONFIGURED: "warn", FAILING: "bad" };
+const BEING_WRITTEN = "Those that are being written right now may still reach the other system.";
 
 /** @param {import("../widgets.js").Context} context */
 export default function connectors(context) {
@@ -36,28 +38,11 @@ export default function connectors(context) {
     h("a", { class: "button", href: href("connectors", { name, dead: "1" }) }, "Dead letters");
   /** @returns {unknown} */
   const then = () => region.refresh();
-  const purge = (/** @type {string} */ name) =>
-    action(context, {
-      label: "Purge",
-      title: ["Purge the queue of ", code(name), "?"],
-      body: () =>
-        h("p", {}, "The queued messages are deleted and never passed on. This cannot be undone."),
-      run: async () =>
-        `Removed ${format.count((await api.send("DELETE", api.path`connectors/${name}/queue`)).removed, "message")}.`,
-      then,
-    });
-  const replay = (/** @type {string} */ name) =>
-    action(context, {
-      label: "Replay dead letters",
-      title: ["Replay the dead letters of ", code(name), "?"],
-      harmless: true,
-      body: () =>
-        h(
-          "p",
-          {},
-          "The messages that the other system refused are written again. Those that it still refuses stay dead letters.",
-        ),
-      run: () => replayAll(name, context.signal),
+  const purge = (/** @type {string} */ owner) =>
+    purgeAction(context, {
+      path: api.path`connectors/${owner}/queue`,
+      owner,
+      spared: BEING_WRITTEN,
       then,
     });
   const connectorCard = (/** @type {Connector} */ it) =>
@@ -65,7 +50,7 @@ export default function connectors(context) {
       it.name,
       details(it),
       Boolean(it.deadLetters) && deadLetters(it.name),
-      it.canReplay && it.deadLetters !== 0 && replay(it.name),
+      replayAction(context, it, then),
       it.backlog > 0 && [messages(it.name), purge(it.name)],
       badge(TONES[it.state] ?? "plain", format.words(it.state)),
     );
@@ -99,16 +84,46 @@ function isBuiltIn({ name }) {
 }
 
 /**
- * @param {string} name
- * @param {AbortSignal} signal
+ * @param {import("../widgets.js").Context} context
+ * @param {Connector} connector
+ * @param {() => unknown} then
  */
-async function replayAll(name, signal) {
+function replayAction(context, { name, canReplay, deadLetters }, then) {
+  if (!canReplay || deadLetters === 0) return null;
+  const progress = h("p", { class: "problem", role: "status" });
+  const which = deadLetters == null ? "dead letters" : format.count(deadLetters, "dead letter");
+  return action(context, {
+    label: "Replay dead letters",
+    title: [`Replay the ${which} of `, code(name), "?"],
+    harmless: true,
+    stoppable: true,
+    body: () => [
+      h(
+        "p",
+        {},
+        "The messages that the other system refused are written again. Those that it still refuses stay dead letters.",
+      ),
+      progress,
+    ],
+    run: (_, { closed }) => replayAll(name, closed, progress),
+    then,
+  });
+}
+
+/**
+ * The broker replays only during a request, so this stops after the one that is under way.
+ * @param {string} name
+ * @param {AbortSignal} stop
+ * @param {Element} progress
+ */
+async function replayAll(name, stop, progress) {
   let replayed = 0;
   let refused = 0;
   let lastError = "";
   let cursor = null;
+  let done;
   do {
-    /** @type {{replayed: number, refused: number, lastError: string | null, cursor: string | null}} */
+    /** @type {{replayed: number, refused: number, remaining: number | null, lastError: string | null, cursor: string | null}} */
     const part = await api.send("POST", api.path`connectors/${name}/dead-letters/replay`, {
       query: { cursor },
     });
@@ -116,13 +131,14 @@ async function replayAll(name, signal) {
     refused += part.refused;
     lastError = part.lastError ?? lastError;
     cursor = part.cursor;
-  } while (cursor && !signal.aborted);
-  const done = `Replayed ${format.count(replayed, "dead letter")}${cursor ? ", and stopped before the end" : ""}.`;
+    done = `Replayed ${format.count(replayed, "dead letter")}${part.remaining ? `, with ${format.number(part.remaining)} left` : ""}.`;
+    patch(progress, done);
+  } while (cursor && !stop.aborted);
   if (refused > 0)
     throw new Error(
-      `${done} The other system refused ${format.number(refused)} again: ${format.visible(lastError)}`,
+      `The other system refused ${format.number(refused)} again: ${format.visible(lastError)}`,
     );
-  return done;
+  return cursor ? `Stopped. ${done}` : done;
 }
 
 /**
@@ -135,21 +151,26 @@ function backlog(context, name) {
   const owner = isDead ? `${name} (dead letters)` : name;
   /** @returns {unknown} */
   const then = () => region.refresh();
-  /** @returns {Promise<[List<Connector>, List<Message> | null]>} */
+  /** @returns {Promise<[List<Connector>, Page<Message> | null]>} */
   const load = () => Promise.all([api.get("connectors"), loadQueue(context, path)]);
   const region = live(context, load, ([{ items }, list]) => {
     if (!list) return notice("plain", "No connector of this name has a queue.");
     const connector = items.find((it) => it.name === name);
     const length = (isDead ? connector?.deadLetters : connector?.backlog) ?? 0;
-    return queueCard(context, {
-      page: "connectors",
-      path,
-      owner,
-      length,
-      list,
-      ifEmpty: isDead ? "There are no dead letters." : "No messages are waiting.",
-      then,
-    });
+    return queueCard(
+      context,
+      {
+        page: "connectors",
+        path,
+        owner,
+        spared: isDead ? "" : BEING_WRITTEN,
+        length,
+        list,
+        ifEmpty: isDead ? "There are no dead letters." : "No messages are waiting.",
+        then,
+      },
+      isDead && connector && replayAction(context, connector, then),
+    );
   });
   return [
     heading(code(owner), h("a", { href: href("connectors") }, "All connectors")),
@@ -179,7 +200,17 @@ function details({
   return h(
     "div",
     { class: "stack" },
-    state === "FAILING" && notice("bad", `It keeps retrying: ${error}`),
+    state === "FAILING" &&
+      notice(
+        "bad",
+        h(
+          "span",
+          {},
+          messageOf(error || "It is failing"),
+          backlog > 0 && ` It keeps trying to send the ${format.count(backlog, "queued message")}.`,
+          Boolean(deadLetters) && " Dead letters are not retried until you replay them.",
+        ),
+      ),
     state === "UNCONFIGURED" &&
       notice(
         "warn",

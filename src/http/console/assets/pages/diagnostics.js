@@ -1,10 +1,10 @@
 // The log level of each node, and diagnostic archives.
 
 import * as api from "../api.js";
+import { action } from "../confirm.js";
 import { h } from "../dom.js";
 import { table } from "../table.js";
 import {
-  action,
   card,
   choice,
   code,
@@ -44,10 +44,11 @@ export default function diagnostics(context) {
       ],
       run: async ({ level, node }) => {
         /** @type {List<LogLevel>} */
-        const { items } = await api.send("PUT", "management/log-level", {
+        const { items, missingNodes } = await api.send("PUT", "management/log-level", {
           body: { level, node: node || undefined },
         });
-        return `Changed the log level of ${items.map((item) => item.node).join(", ")}.`;
+        const rest = missingNodes ? ` No answer from ${missingNodes.join(", ")}.` : "";
+        return `Changed the log level of ${items.map((item) => item.node).join(", ")}.${rest}`;
       },
       then,
     });
@@ -60,7 +61,7 @@ export default function diagnostics(context) {
         h(
           "p",
           {},
-          "It has the status, metrics, settings and recent logs of every node, without secrets.",
+          "It has the status, metrics and settings of every node that answers, and the last 256 KiB of its broker, event and audit logs. It has no secrets.",
         ),
       run: async () =>
         `Created ${(await api.send("POST", "management/diagnostic-archives")).diagnosticArchive.id}.`,

@@ -19,11 +19,15 @@ import {
   time,
 } from "../widgets.js";
 
-/** @import { Failover, LeaderChange, List } from "../model.js" */
+/** @import { Failover, LeaderChange, List, Page } from "../model.js" */
 /** @import { Tone } from "../widgets.js" */
 /** @typedef {[at: string | undefined, tone: Tone, text: string]} Step */
 
 const CAUSES = { LOST: "was lost", STOPPED: "was stopped", DRAINED: "was drained" };
+const STARTS = {
+  ESTIMATED: "was last known to run",
+  MAJORITY_LOST: "kept running, but reached no majority",
+};
 /** How often the nodes sample the cluster. */
 const RESOLUTION_MS = 50;
 
@@ -51,8 +55,8 @@ export default function failovers(context) {
  */
 function missingClients(context, id) {
   const path = `management/failovers/${encodeURIComponent(id)}/missing-clients`;
-  const load = () => api.get(path, { cursor: context.query.get("cursor") });
-  const render = (/** @type {{items: {id: string}[], _links?: {next?: string}}} */ page) =>
+  const load = () => api.page(path, { cursor: context.query.get("cursor") });
+  const render = (/** @type {Page<{id: string}>} */ page) =>
     card("Clients", [
       table(
         page.items,
@@ -61,7 +65,7 @@ function missingClients(context, id) {
         "No client is known to be missing.",
         { name: "missing-clients", path },
       ),
-      pager("failovers", context.query, api.nextCursor(page)),
+      pager("failovers", context.query, page.next),
     ]);
   return [
     heading(
@@ -77,13 +81,23 @@ function missingClients(context, id) {
  * Says whether anything was lost, and who is still missing.
  * @param {Failover} failover
  */
-function outcome({ id, endedAt, messagesDropped, sessionsEnded, clientsMissing }) {
+function outcome({
+  id,
+  endedAt,
+  messagesDropped,
+  droppedByReason = {},
+  sessionsEnded,
+  clientsMissing,
+}) {
   if (id === undefined) return null;
   /** @type {(number: number, noun: string, target: string) => Element} */
   const link = (number, noun, target) => h("a", { href: target }, format.count(number, noun));
   const dropped = messagesDropped
     ? link(messagesDropped, "message", href("undelivered"))
     : "no message";
+  const reasons = Object.entries(droppedByReason)
+    .map(([reason, count]) => `${reason}: ${format.number(count)}`)
+    .join(", ");
   const missing = clientsMissing
     ? [
         link(clientsMissing, "client", href("failovers", { missing: String(id) })),
@@ -91,11 +105,20 @@ function outcome({ id, endedAt, messagesDropped, sessionsEnded, clientsMissing }
       ]
     : clientsMissing === 0 && "No client is missing. ";
   const ended = sessionsEnded
-    ? `${format.count(sessionsEnded, "client")} had no persistent session, so nothing was queued in the meantime.`
+    ? `${format.count(sessionsEnded, "clean session")} ended, so nothing was queued for ${sessionsEnded === 1 ? "its client" : "their clients"} in the meantime.`
     : null;
   return notice(
     messagesDropped || clientsMissing ? "warn" : endedAt && !ended ? "good" : "plain",
-    h("span", {}, "The cluster dropped ", dropped, endedAt ? ". " : " so far. ", missing, ended),
+    h(
+      "span",
+      {},
+      "The cluster dropped ",
+      dropped,
+      reasons && ` (${reasons})`,
+      endedAt ? ". " : " so far. ",
+      missing,
+      ended,
+    ),
   );
 }
 
@@ -104,13 +127,14 @@ function failover(failover) {
   const { node, cause, startedAt, returnedAt, removedAt, leadership, clients } = failover;
   const isSoon = (/** @type {string} */ at) =>
     Date.parse(at) - Date.parse(startedAt) < RESOLUTION_MS;
-  const after = (/** @type {string} */ at) =>
-    isSoon(at)
-      ? `under ${RESOLUTION_MS} ms`
-      : format.duration(Date.parse(at) - Date.parse(startedAt));
-  const offset = (/** @type {string} */ at) =>
-    isSoon(at) ? `< ${RESOLUTION_MS} ms` : `+${after(at)}`;
   const isOwnRecord = failover.id === undefined && failover.observer === node;
+  const isEstimate = isOwnRecord || failover.start === "ESTIMATED";
+  const since = (/** @type {string} */ at) =>
+    format.duration(Date.parse(at) - Date.parse(startedAt));
+  const after = (/** @type {string} */ at) =>
+    isSoon(at) ? `under ${RESOLUTION_MS} ms` : `${isEstimate ? "up to " : ""}${since(at)}`;
+  const offset = (/** @type {string} */ at) =>
+    isSoon(at) ? `< ${RESOLUTION_MS} ms` : `+${since(at)}`;
   const isUncounted = clients.incomplete && clients.disconnected === 0;
   const ended = returnedAt ?? removedAt;
   const elected = leadership
@@ -134,7 +158,12 @@ function failover(failover) {
     h(
       "header",
       {},
-      h("h2", {}, `${node} ${CAUSES[cause]} at `, time(startedAt)),
+      h(
+        "h2",
+        {},
+        `${node} ${failover.start === "MAJORITY_LOST" ? "lost its majority" : CAUSES[cause]} ${isEstimate ? "after" : "at"} `,
+        time(startedAt),
+      ),
       badge(
         tone,
         removedAt
@@ -195,8 +224,8 @@ function failover(failover) {
         "p",
         {},
         dim(
-          isOwnRecord
-            ? `No other node recorded this. The start is when ${node} was last known to run.`
+          isEstimate
+            ? `No node saw this begin, so the start is an estimate: it is when ${node} was last known to run.`
             : `${failover.id === undefined ? "As seen" : "Recorded"} by ${failover.observer}.`,
         ),
       ),
@@ -212,6 +241,7 @@ function failover(failover) {
 function steps({
   node,
   cause,
+  start,
   startedAt,
   declaredDeadAt,
   returnedAt,
@@ -231,9 +261,13 @@ function steps({
   /** @type {Step[]} */
   const past = [
     [
-      declaredDeadAt,
+      start === "MAJORITY_LOST" ? undefined : declaredDeadAt,
       "warn",
-      cause !== "STOPPED" ? `The cluster declared ${node} dead.` : `${node} shut down.`,
+      {
+        LOST: `The cluster declared ${node} dead.`,
+        STOPPED: `${node} shut down.`,
+        DRAINED: `${node} went offline after its drain.`,
+      }[cause],
     ],
     [
       clients.firstDisconnectedAt,
@@ -261,7 +295,7 @@ function steps({
     [
       startedAt,
       cause === "LOST" ? "bad" : "warn",
-      cause === "LOST" ? `${node} stopped answering.` : `${node} began to drain.`,
+      `${node} ${start ? STARTS[start] : cause === "LOST" ? "stopped answering" : "began to drain"}.`,
     ],
   ];
   all.push(

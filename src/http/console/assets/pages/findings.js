@@ -1,7 +1,7 @@
 // The clients that have findings, including those that were refused.
 
 import * as api from "../api.js";
-import { evictedNote, findingBadge, kindName } from "../diagnosis.js";
+import { findingBadge, gapsNote, kindName } from "../diagnosis.js";
 import { h } from "../dom.js";
 import * as format from "../format.js";
 import { table } from "../table.js";
@@ -18,18 +18,20 @@ import {
   href,
   live,
   missing,
+  pager,
   time,
 } from "../widgets.js";
 
 /** @import { ClientFindings, FindingList } from "../model.js" */
 
-const CLIENTS_SHOWN = 100;
+const PATH = "mqtt/findings";
 
 /** @param {import("../widgets.js").Context} context */
 export default function findings(context) {
   const search = Object.fromEntries(
     ["kind", "clientId", "withinSeconds"].map((name) => [name, context.query.get(name)]),
   );
+  const sort = context.query.get("sort");
   const controls = form(
     { class: "card fields", role: "search" },
     (values) => (location.hash = href("findings", { ...search, ...values })),
@@ -45,6 +47,15 @@ export default function findings(context) {
       ],
       search.withinSeconds,
     ),
+    choice(
+      "Order",
+      "sort",
+      [
+        ["", "Latest first"],
+        ["clientId", "By client id"],
+      ],
+      sort,
+    ),
     h("button", { class: "primary" }, "Search"),
   );
   /** @type {(kind: string | null, ...content: import("../dom.js").Child[]) => Element} */
@@ -53,7 +64,7 @@ export default function findings(context) {
       "a",
       {
         class: "button",
-        href: href("findings", { ...search, kind }),
+        href: href("findings", { ...search, sort, kind }),
         "aria-current": kind === search.kind && "true",
       },
       ...content,
@@ -63,23 +74,29 @@ export default function findings(context) {
     : "No client has a finding since the nodes started.";
   const region = live(
     context,
-    () => api.get("mqtt/findings", { ...search, limit: CLIENTS_SHOWN }),
-    (/** @type {FindingList} */ list) => {
+    async () =>
+      /** @type {FindingList} */ (
+        await api.page(PATH, { ...search, sort, cursor: context.query.get("cursor") })
+      ),
+    (list) => {
       const least = list.truncated || list.missingNodes ? "≥ " : "";
       const kinds = list.kinds.map(({ kind, clients }) =>
         filter(kind, kindName(kind), " ", h("b", {}, least + format.number(clients))),
       );
-      const part =
-        list.total > list.items.length &&
-        dim(`The latest ${list.items.length} of ${least}${format.count(list.total, "client")}`);
+      // A client moves with each new finding in the default order, so the export would miss it.
+      const file = { name: "findings", path: PATH, query: { ...search, sort: "clientId" }, rowsOf };
       return [
         missing(list.missingNodes),
         kinds.length > 0 &&
           h("nav", { class: "actions", "aria-label": "Kinds" }, filter(null, "All kinds"), kinds),
         card(
           "Clients with findings",
-          [findingTable(list.items, none, { name: "findings" }), evictedNote(list.evictedClients)],
-          part,
+          [
+            findingTable(list.items, none, file),
+            pager("findings", context.query, list.next),
+            gapsNote(list),
+          ],
+          list.total > list.items.length && dim(least, format.count(list.total, "client")),
         ),
       ];
     },
@@ -95,17 +112,21 @@ export default function findings(context) {
   ];
 }
 
+/** @param {ClientFindings[]} clients */
+function rowsOf(clients) {
+  return clients.flatMap((client) =>
+    client.findings.map((finding, index) => ({ ...client, ...finding, index })),
+  );
+}
+
 /**
  * @param {ClientFindings[]} clients
  * @param {string} [none]
- * @param {import("../table.js").Export} [file]
+ * @param {import("../csv.js").Export} [file]
  */
 export function findingTable(clients, none, file) {
-  const rows = clients.flatMap((client) =>
-    client.findings.map((finding, index) => ({ ...client, ...finding, index })),
-  );
   return table(
-    rows,
+    rowsOf(clients),
     (row) => `${row.index} ${row.clientId}`,
     [
       [

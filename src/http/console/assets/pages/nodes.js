@@ -1,11 +1,12 @@
 // Nodes, and the replicas of each Raft group.
 
 import * as api from "../api.js";
+import { action } from "../confirm.js";
 import { h } from "../dom.js";
 import * as format from "../format.js";
 import { banner, nodeTable } from "../health.js";
 import { table } from "../table.js";
-import { action, badge, card, code, dim, heading, live } from "../widgets.js";
+import { badge, card, code, dim, heading, live, messageOf, notice } from "../widgets.js";
 
 /** @import { ClusterNode, Group, Overview } from "../model.js" */
 /** @import { Column } from "../table.js" */
@@ -14,20 +15,49 @@ import { action, badge, card, code, dim, heading, live } from "../widgets.js";
 export default function nodes(context) {
   /** @returns {unknown} */
   const then = () => region.refresh();
-  /**
-   * @param {string} label
-   * @param {string} title
-   * @param {string} consequence
-   * @param {string} [node]
-   */
-  const command = (label, title, consequence, node) =>
+  /** @type {(command: string, query?: api.Query) => Promise<string>} */
+  const send = async (command, query) =>
+    (await api.send("POST", `cluster/${command}`, { query })).message;
+  const drain = (/** @type {string} */ node) =>
     action(context, {
-      label,
-      title,
-      harmless: label === "Undrain",
-      body: () => h("p", {}, consequence),
-      run: async () =>
-        (await api.send("POST", `cluster/${label.toLowerCase()}`, { query: { node } })).message,
+      label: "Drain",
+      title: `Drain ${node}?`,
+      load: () => /** @type {Promise<Overview>} */ (api.get("management/overview")),
+      body: ({ nodes }) => [
+        h(
+          "p",
+          {},
+          `The node disconnects its ${format.count(nodes.find(({ name }) => name === node)?.connections ?? 0, "client")}, refuses new ones and gives up leadership. It still replicates and votes.`,
+        ),
+        nodes.every(({ name, state }) => name === node || state !== "UP") &&
+          notice("bad", "No other node accepts clients, so none can connect afterwards."),
+      ],
+      run: () => send("drain", { node }).then(() => `Drained ${node}.`),
+      then,
+    });
+  const undrain = (/** @type {string} */ node) =>
+    action(context, {
+      label: "Undrain",
+      title: `End the drain of ${node}?`,
+      harmless: true,
+      body: () => h("p", {}, "The node accepts clients and leadership again."),
+      run: () =>
+        send("undrain", { node }).then(
+          () => `${node} accepts clients again. Rebalance moves some there from busier nodes.`,
+        ),
+      then,
+    });
+  const rebalance = () =>
+    action(context, {
+      label: "Rebalance",
+      title: "Rebalance the clients?",
+      body: () =>
+        h(
+          "p",
+          {},
+          "Nodes with more than their share of clients disconnect the excess. The clients choose where to reconnect.",
+        ),
+      run: () => send("rebalance").then(messageOf),
       then,
     });
   const forget = (/** @type {string} */ member) =>
@@ -40,24 +70,12 @@ export default function nodes(context) {
           {},
           "The node is removed from the cluster, and no longer counts towards a majority. If it starts again, it rejoins.",
         ),
-      run: async () => (await api.send("POST", "cluster/forget", { query: { member } })).message,
+      run: () => send("forget", { member }),
       then,
     });
-  const drain = (/** @type {ClusterNode} */ { name, state }) => [
-    state === "UP" &&
-      command(
-        "Drain",
-        `Drain ${name}?`,
-        "The node disconnects its clients, refuses new ones and gives up leadership. It still replicates and votes.",
-        name,
-      ),
-    state === "DRAINING" &&
-      command(
-        "Undrain",
-        `End the drain of ${name}?`,
-        "The node accepts clients and leadership again.",
-        name,
-      ),
+  const actions = (/** @type {ClusterNode} */ { name, state }) => [
+    state === "UP" && drain(name),
+    state === "DRAINING" && undrain(name),
     state === "DOWN" && forget(name),
   ];
   const region = live(
@@ -67,23 +85,21 @@ export default function nodes(context) {
       banner(overview),
       card(
         "Nodes",
-        nodeTable(
-          overview,
-          ["Address", (node) => code(node.address)],
-          ["Version", (node) => node.version ?? dim("–")],
-          context.operator && ["Actions", drain, "actions"],
-        ),
-        overview.nodes.length > 1 &&
-          command(
-            "Rebalance",
-            "Rebalance the clients?",
-            "Nodes with more than their share of clients disconnect the excess. The clients choose where to reconnect.",
-          ),
+        nodeTable(overview, context.operator && ["Actions", actions, "actions"]),
+        overview.nodes.length > 1 && rebalance(),
       ),
       card(
         "Shards",
         groupTable(overview),
         dim("Margin: how many more voters can fail before the group stops"),
+      ),
+      card(
+        "Members",
+        table(overview.nodes, (node) => node.name, [
+          ["Node", (node) => h("b", {}, node.name)],
+          ["Address", (node) => code(node.address)],
+          ["Version", (node) => node.version ?? dim("–"), "widest"],
+        ]),
       ),
     ],
     1000,

@@ -58,7 +58,7 @@ export default function overview(context) {
   async function load() {
     // This asks all nodes, so the charts do not wait for it. Without it they only lack their marks.
     if (turn++ % 3 === 0)
-      api.get("management/failovers", { limit: 20 }).then(
+      api.get("management/failovers").then(
         (/** @type {List<Failover>} */ list) => (failovers = list.items),
         () => {},
       );
@@ -81,9 +81,9 @@ export default function overview(context) {
           .every((value) => value === 0);
       plots.hidden = isUnused && !context.query.has("seconds");
       const to = (seconds <= 3600 && series.times.at(-1)) || api.now() / 1000;
-      const marks = failovers.map(({ node, cause, startedAt }) => ({
+      const marks = failovers.map(({ node, cause, start, startedAt }) => ({
         at: Date.parse(startedAt) / 1000,
-        text: `${node} ${cause.toLowerCase()}`,
+        text: `${node} ${start === "MAJORITY_LOST" ? "no majority" : cause.toLowerCase()}`,
       }));
       for (const { lines, update } of charts) {
         const named = Object.entries(lines(series)).map(([name, values]) => ({

@@ -1,6 +1,7 @@
 // Publishes a message, and shows the messages of a topic filter as they arrive.
 
 import * as api from "../api.js";
+import { confirm } from "../confirm.js";
 import { h, patch } from "../dom.js";
 import * as format from "../format.js";
 import { table } from "../table.js";
@@ -52,8 +53,24 @@ function publisher(context) {
     { class: "stack" },
     async ({ topic, payload, payloadEncoding, qos, retain }) => {
       const body = { topic, payload, payloadEncoding, qos: Number(qos), retain: Boolean(retain) };
-      const { matched } = await api.send("POST", "mqtt/publish", { body });
-      toast(`Published to ${topic}.${matched ? "" : " No subscription matched."}`);
+      const send = async () => {
+        const { matched, deletedRetained } = await api.send("POST", "mqtt/publish", { body });
+        const effect = deletedRetained ? ", and deleted its retained message" : "";
+        return `Published to ${topic}${effect}.${matched ? "" : " No subscription matched."}`;
+      };
+      const isEmpty = (payloadEncoding === "base64" ? payload.trim() : payload) === "";
+      if (!retain || !isEmpty) return toast(await send());
+      await confirm(context, {
+        label: "Publish and delete",
+        title: ["Delete the retained message of ", code(topic), "?"],
+        body: () =>
+          h(
+            "p",
+            {},
+            "An empty payload with Retain deletes the topic's retained message, if it has one. Subscribers get the empty message.",
+          ),
+        run: send,
+      });
     },
     field("Topic", "topic", { required: true, placeholder: "plant/7/temperature" }),
     h("label", {}, "Payload", h("textarea", { name: "payload", rows: 2, spellcheck: "false" })),
@@ -125,6 +142,11 @@ function subscriber(context, output) {
               (message) => (message.publisher ? clientLink(message.publisher) : dim("–")),
             ],
             ["QoS", (message) => message.qos, "number"],
+            ["Retain", (message) => (message.retain ? "Yes" : "No")],
+            messages.some((message) => properties(message).length > 0) && [
+              "Properties",
+              (message) => properties(message).map((text) => h("div", {}, code(text))),
+            ],
             ["Size", (message) => size(message.payloadBytes), "number"],
           ],
           filter === undefined
@@ -199,6 +221,23 @@ function subscriber(context, output) {
     problem,
     advice,
   );
+}
+
+/** @param {Message} message */
+function properties({
+  contentType,
+  responseTopic,
+  correlationData,
+  expiresAt,
+  userProperties = [],
+}) {
+  return [
+    contentType != null && `Content type: ${contentType}`,
+    responseTopic != null && `Response topic: ${responseTopic}`,
+    correlationData != null && `Correlation data, in base64: ${correlationData}`,
+    expiresAt != null && `Expires: ${format.moment(expiresAt)}`,
+    ...userProperties.map(({ name, value }) => `${name} = ${value}`),
+  ].filter((text) => text !== false);
 }
 
 /**

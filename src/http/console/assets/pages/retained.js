@@ -1,11 +1,11 @@
 // Retained messages as a topic tree, which loads one level at a time.
 
 import * as api from "../api.js";
+import { action } from "../confirm.js";
 import { h, patch } from "../dom.js";
 import * as format from "../format.js";
-import { table } from "../table.js";
+import { PAYLOAD, table } from "../table.js";
 import {
-  action,
   card,
   clientLink,
   code,
@@ -20,12 +20,11 @@ import {
   messageOf,
   notice,
   pager,
-  payload,
   size,
   time,
 } from "../widgets.js";
 
-/** @import { Message, TopicLevel } from "../model.js" */
+/** @import { Message, Selection, TopicLevel } from "../model.js" */
 /** @import { Context } from "../widgets.js" */
 
 const PAGE = 100;
@@ -58,15 +57,6 @@ export default function retained(context) {
 function matches(context, filter) {
   /** @returns {unknown} */
   const then = () => region.refresh();
-  const removeAll = () =>
-    action(context, {
-      label: "Delete all",
-      title: ["Delete all retained messages that match ", code(filter), "?"],
-      body: () => h("p", {}, "This includes those on other pages, and cannot be undone."),
-      run: async () =>
-        `Deleted ${format.count((await api.send("DELETE", "mqtt/retained", { query: { filter } })).removed, "retained message")}.`,
-      then,
-    });
   const load = () =>
     api.page("mqtt/retained", { filter, limit: 50, cursor: context.query.get("cursor") });
   const messageTable = (/** @type {Message[]} */ messages) =>
@@ -75,7 +65,7 @@ function matches(context, filter) {
       (message) => message.topic,
       [
         ["Topic", (message) => code(message.topic)],
-        ["Payload", payload, "wide"],
+        PAYLOAD,
         ["Size", (message) => size(message.payloadBytes), "number"],
         ["Received", (message) => time(message.receivedAt)],
         context.operator && [
@@ -85,7 +75,7 @@ function matches(context, filter) {
         ],
       ],
       "No retained message matches. End the filter with /# to include all levels below it.",
-      { name: "retained", path: "mqtt/retained", query: { filter } },
+      { name: "retained", path: "mqtt/retained", query: { filter }, payloadUrl },
     );
   const region = live(
     context,
@@ -94,27 +84,45 @@ function matches(context, filter) {
       card(
         "Matches",
         [messageTable(items), pager("retained", context.query, next)],
-        items.length > 0 && removeAll(),
+        items.length > 0 && remove(context, filter, then, "Delete all"),
       ),
     0,
   );
   return region.element;
 }
 
+/** @param {Message} message */
+function payloadUrl({ topic }) {
+  return api.url("mqtt/retained-payload", { topic });
+}
+
 /**
  * @param {Context} context
- * @param {string} topic
+ * @param {string} filter
  * @param {() => unknown} then
+ * @param {string} [label]
  */
-function remove(context, topic, then) {
+function remove(context, filter, then, label = "Delete") {
   return action(context, {
-    label: "Delete",
-    title: ["Delete the retained message of ", code(topic), "?"],
-    body: () => h("p", {}, "New subscribers no longer get it. This cannot be undone."),
-    run: () =>
-      api
-        .send("DELETE", "mqtt/retained", { query: { filter: topic } })
-        .then(() => `Deleted the retained message of ${topic}.`),
+    label,
+    title: [`Delete the retained message${/[+#]/.test(filter) ? "s" : ""} of `, code(filter), "?"],
+    load: () => /** @type {Promise<Selection>} */ (api.get("mqtt/retained-count", { filter })),
+    body: ({ count }) =>
+      h(
+        "p",
+        {},
+        "This deletes ",
+        h("b", {}, format.count(count, "retained message")),
+        ", and cannot be undone. Messages that are retained from now on stay.",
+      ),
+    run: async (_, { loaded: { count, upTo } }) => {
+      const { removed } = await api.send("DELETE", "mqtt/retained", { query: { filter, upTo } });
+      const rest =
+        removed < count
+          ? ` The other ${format.number(count - removed)} had been replaced or were gone.`
+          : "";
+      return `Deleted ${format.count(removed, "retained message")}.${rest}`;
+    },
     then,
   });
 }
@@ -146,7 +154,16 @@ function browser(context) {
     selection = new AbortController();
     const render = (/** @type {{message: Message} | null} */ found) =>
       found
-        ? card("Message", view(found.message), remove(context, topic, reload))
+        ? card(
+            "Message",
+            view(found.message),
+            h(
+              "a",
+              { class: "button", href: payloadUrl(found.message).href, download: true },
+              "Download",
+            ),
+            remove(context, topic, reload),
+          )
         : card("Message", empty("This topic no longer has a retained message."));
     const load = async () => api.find(api.path`mqtt/retained/${topic}`);
     detail.replaceChildren(

@@ -2,9 +2,11 @@
 
 import { accessIsOff, conditionsOf, loadAccess, permissionLine } from "../access.js";
 import * as api from "../api.js";
+import { action } from "../confirm.js";
 import { h, patch } from "../dom.js";
+import * as format from "../format.js";
 import { table } from "../table.js";
-import { action, card, choice, code, dim, field, heading, live, pager } from "../widgets.js";
+import { card, choice, code, dim, field, heading, live, pager } from "../widgets.js";
 
 /** @import { Permission, Role } from "../model.js" */
 /** @import { Context } from "../widgets.js" */
@@ -18,9 +20,19 @@ export default function roles(context) {
     action(context, {
       label: "Delete",
       title: ["Delete the role ", code(id), "?"],
-      body: () =>
-        h("p", {}, "Its users lose its permissions, and the subscriptions that need them."),
-      run: () => api.send("DELETE", api.path`access/roles/${id}`).then(() => `Deleted ${id}.`),
+      load: () =>
+        Promise.all([
+          api.getForChange(api.path`access/roles/${id}`),
+          api.get(api.path`access/roles/${id}/usage`),
+        ]),
+      body: ([, { users }]) =>
+        h(
+          "p",
+          {},
+          `It is a role of ${format.count(users, "user")}. They lose its permissions, and the subscriptions that need them. A new role with this id would apply to them again.`,
+        ),
+      run: (_, { loaded: [{ headers }] }) =>
+        api.send("DELETE", api.path`access/roles/${id}`, { headers }).then(() => `Deleted ${id}.`),
       then,
     });
   const region = live(
@@ -43,11 +55,12 @@ export default function roles(context) {
             ],
             context.operator && [
               "Actions",
-              (role) => [editAction(context, role, then), remove(role)],
+              (role) => [editAction(context, role.id, then), remove(role)],
               "actions",
             ],
           ],
           "There are no roles. A user can publish and subscribe only as its roles allow.",
+          { name: "roles", path: "access/roles" },
         ),
         pager("roles", context.query, list.next),
       ]);
@@ -88,11 +101,16 @@ function permissionFields(permission) {
 
 /**
  * @param {Context} context
- * @param {Role | null} role `null` adds one.
+ * @param {string | null} existing The role's id. `null` adds one.
  * @param {() => unknown} then
  */
-function editAction(context, role, then) {
-  const body = () => {
+function editAction(context, existing, then) {
+  /** @type {() => Promise<{value: Role | null, headers: Record<string, string>}>} */
+  const load = async () =>
+    existing === null
+      ? { value: null, headers: api.IF_NEW }
+      : api.getForChange(api.path`access/roles/${existing}`);
+  const body = (/** @type {{value: Role | null}} */ { value: role }) => {
     const rows = h(
       "div",
       { class: "stack" },
@@ -119,23 +137,22 @@ function editAction(context, role, then) {
     ];
   };
   return action(context, {
-    label: role ? "Change" : "Add role",
-    title: role ? ["Change the role ", code(role.id)] : "Add a role",
+    label: existing ? "Change" : "Add role",
+    title: existing ? ["Change the role ", code(existing)] : "Add a role",
     harmless: true,
+    load,
     body,
-    run: async ({ id = role?.id ?? "" }, data) => {
-      const path = api.path`access/roles/${id}`;
-      if (!role && (await api.find(path)))
-        throw new Error("This role exists. Change it in the list.");
+    run: async ({ id = existing ?? "" }, { data, loaded: { value: role, headers } }) => {
       const permissions = data.getAll("topic").map((topic, index) => ({
         ...role?.permissions[index],
         topic,
         activity: data.getAll("activity")[index],
       }));
-      const { warnings } = await api.send("PUT", path, {
+      const answer = await api.send("PUT", api.path`access/roles/${id}`, {
+        headers,
         body: { permissions: permissions.filter(({ topic }) => topic !== "") },
       });
-      return `${role ? "Changed" : "Added"} ${id}.${warnings ? ` Check ${warnings.join("; ")}.` : ""}`;
+      return `${role ? "Changed" : "Added"} ${id}.${format.warnings(answer)}`;
     },
     then,
   });

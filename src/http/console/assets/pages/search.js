@@ -25,10 +25,12 @@ const SHOWN = 10;
 /** @param {import("../widgets.js").Context} context */
 export default function search(context) {
   const text = context.query.get("text") ?? "";
+  // A topic stands for the levels below it too.
+  const filter = text.endsWith("#") ? text : `${text.replace(/\/$/, "")}/#`;
   // The API refuses a text that is no topic filter.
   const byTopic = (/** @type {string} */ path) =>
     api
-      .page(path, { filter: text, limit: 50 })
+      .page(path, { filter, limit: 50 })
       .catch((error) => (error.status === 400 ? { items: [] } : Promise.reject(error)));
   const load = () =>
     Promise.all([
@@ -38,7 +40,11 @@ export default function search(context) {
       byTopic("mqtt/retained"),
     ]);
   const all = (/** @type {string} */ page, /** @type {string} */ parameter) =>
-    h("a", { href: href(page, { [parameter]: text }) }, "All matches");
+    h(
+      "a",
+      { href: href(page, { [parameter]: parameter === "filter" ? filter : text }) },
+      "All matches",
+    );
   const region = live(
     context,
     load,
@@ -53,7 +59,7 @@ export default function search(context) {
           card(
             "No matches",
             empty(
-              "No client id contains this text, and no subscription or retained message matches it as a topic.",
+              "No client id contains this text, and no subscription or retained message has it as its topic, or as the first levels of its topic.",
             ),
           ),
         clients.length > 0 &&

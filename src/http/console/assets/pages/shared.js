@@ -20,7 +20,7 @@ import {
   tiles,
 } from "../widgets.js";
 
-/** @import { List, Message, Shared } from "../model.js" */
+/** @import { Message, Page, Shared } from "../model.js" */
 /** @import { Context } from "../widgets.js" */
 
 /** @param {Context} context */
@@ -72,7 +72,7 @@ function state({ connectedCount }) {
  */
 function one(context, id) {
   const path = api.path`mqtt/shared-subscriptions/${id}`;
-  /** @returns {Promise<[{sharedSubscription: Shared} | null, List<Message> | null]>} */
+  /** @returns {Promise<[{sharedSubscription: Shared} | null, Page<Message> | null]>} */
   const load = () => Promise.all([api.find(path), loadQueue(context, `${path}/queue`)]);
   /** @returns {unknown} */
   const then = () => region.refresh();
@@ -110,11 +110,19 @@ function one(context, id) {
           ],
           "No client is a member. Messages wait in the queue until one subscribes.",
         ),
+        memberCount > members.length &&
+          members.length > 0 &&
+          h(
+            "a",
+            { href: href("subscriptions", { filter: id }) },
+            `These are the first ${format.number(members.length)}. Show all`,
+          ),
       ),
       queueCard(context, {
         page: "shared",
         path: `${path}/queue`,
         owner: id,
+        spared: "Those that a member has been sent stay until they are acknowledged.",
         length: messageQueueSize,
         list: queue,
         ifEmpty: "No messages are waiting.",

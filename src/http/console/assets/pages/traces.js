@@ -2,11 +2,11 @@
 
 import { traceAction } from "../actions.js";
 import * as api from "../api.js";
+import { action } from "../confirm.js";
 import { h } from "../dom.js";
 import * as format from "../format.js";
 import { table } from "../table.js";
 import {
-  action,
   badge,
   card,
   code,
@@ -80,8 +80,8 @@ export default function traces(context) {
                   : code(name),
             ],
             ["State", state],
-            ["Clients", (trace) => filters(trace.clientIdFilters)],
-            ["Topics", (trace) => filters(trace.topicFilters)],
+            ["Clients (regular expression)", (trace) => filters(trace.clientIdFilters)],
+            ["Topics (regular expression)", (trace) => filters(trace.topicFilters)],
             ["Start", (trace) => time(trace.startAt)],
             ["End", (trace) => time(trace.endAt)],
             context.operator && ["Actions", actions, "actions"],
@@ -137,7 +137,6 @@ function lines(context, name) {
                   ["Packet", (line) => code(line.text), "widest"],
                 ],
                 "No packet has been recorded yet.",
-                { name },
               ),
               dim(`The latest ${LINES} at most, newest first. The download has all.`),
             ),

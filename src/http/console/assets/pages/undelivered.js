@@ -2,11 +2,11 @@
 
 import { sharedLink } from "../actions.js";
 import * as api from "../api.js";
+import { action } from "../confirm.js";
 import { h } from "../dom.js";
 import * as format from "../format.js";
 import { table } from "../table.js";
 import {
-  action,
   badge,
   card,
   clientLink,
@@ -56,7 +56,9 @@ const ADVICE = {
   "Queue Purged": "An operator purged the queue. The audit log shows who did it.",
   "Message Damaged": "Every stored copy was damaged. Check the disks of the nodes.",
   "Internal Error":
-    "The receiver had a clean session on a node that was lost, or a connector rejected the message. Check the failover timeline and the connector's last error.",
+    "A connector rejected the message, or the broker could not pass it on. Check the connector's last error and the nodes' logs.",
+  "Node Lost":
+    "The subscriber's node had failed or could not be reached. Check the failover timeline.",
   "No Matching Subscription":
     "No client subscribed to the topic. Check it for typing errors. A message with the Retain flag was still retained.",
   [UNHEARD]: "No client subscribed to this add-on topic. No client's message was lost.",

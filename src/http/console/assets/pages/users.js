@@ -2,13 +2,13 @@
 
 import { accessIsOff, loadAccess } from "../access.js";
 import * as api from "../api.js";
+import { action } from "../confirm.js";
 import { howToConnect } from "../connect.js";
 import { saveCsv } from "../csv.js";
 import { h, patch } from "../dom.js";
 import * as format from "../format.js";
 import { table } from "../table.js";
 import {
-  action,
   badge,
   card,
   choice,
@@ -23,13 +23,12 @@ import {
   pager,
 } from "../widgets.js";
 
-/** @import { Import, NodeDetails, Role, User } from "../model.js" */
+/** @import { Import, NodeDetails, Page, Role, User } from "../model.js" */
 /** @import { Context } from "../widgets.js" */
 
-/** A dialog offers this many roles. */
-const ROLES_OFFERED = 200;
 const PROGRESS_EVERY_MS = 1000;
 const PASSWORD_CHARS_MIN = 8;
+const SEED_BYTES = 32;
 
 /** @typedef {{username: string, password?: string, roles: string[], clientIds: string[]}} Login `password` is set if it was generated. */
 
@@ -40,26 +39,18 @@ export default function users(context) {
   const connect = h("div", { class: "problem" });
   /** @returns {unknown} */
   const then = () => region.refresh();
-  /** @returns {Promise<[{items: User[], next: string | null} | null, {items: Role[]} | null]>} */
-  const load = () =>
-    Promise.all([
-      loadAccess("users", { search, limit: 50, cursor: context.query.get("cursor") }),
-      loadAccess("roles", { limit: ROLES_OFFERED }),
-    ]);
+  /** @type {(login: Login, roles: Role[]) => Promise<void>} */
+  const show = async (login, roles) => {
+    const details = await api.get("management/node").catch(() => ({ listeners: [] }));
+    connect.replaceChildren(connectCard(details, login, roles, () => patch(connect)));
+    connect.scrollIntoView({ block: "nearest" });
+  };
   const region = live(
     context,
-    load,
-    ([list, roles]) => {
+    () => loadAccess("users", { search, limit: 50, cursor: context.query.get("cursor") }),
+    (/** @type {Page<User> | null} */ list) => {
       if (!list) return accessIsOff();
-      const ids = (roles?.items ?? []).map((role) => role.id);
-      const show = async (/** @type {Login} */ login) => {
-        const details = await api.get("management/node").catch(() => ({ listeners: [] }));
-        connect.replaceChildren(
-          connectCard(details, login, roles?.items ?? [], () => patch(connect)),
-        );
-        connect.scrollIntoView({ block: "nearest" });
-      };
-      patch(buttons, importAction(context, ids, then), editAction(context, null, ids, then, show));
+      patch(buttons, importAction(context, then), editAction(context, null, then, show));
       const none = search
         ? "No user name contains this text."
         : [
@@ -88,7 +79,10 @@ export default function users(context) {
             ],
             [
               "Roles",
-              (user) => (user.roles.length > 0 ? code(user.roles.join(", ")) : dim("–")),
+              (user) =>
+                user.roles.length > 0
+                  ? code(user.roles.map((id) => roleLabel(user, id)).join(", "))
+                  : dim("–"),
               "minor",
             ],
             [
@@ -109,7 +103,7 @@ export default function users(context) {
             context.operator && [
               "Actions",
               (user) => [
-                editAction(context, user, ids, then, show),
+                editAction(context, user.name, then, show),
                 stateAction(context, user, then),
                 deleteAction(context, user, then),
               ],
@@ -179,40 +173,59 @@ function importNotice(last) {
   );
 }
 
+/** @returns {Promise<Role[]>} */
+function loadRoles() {
+  return api.all("access/roles", { limit: 2500 });
+}
+
 /**
- * @param {Context} context
- * @param {User | null} user `null` adds one.
- * @param {string[]} ids
- * @param {() => unknown} then
- * @param {(login: Login) => Promise<void>} show Shows how a device connects.
+ * @param {User | null} user
+ * @param {string} id
  */
-function editAction(context, user, ids, then, show) {
-  const offered = [...new Set([...ids, ...(user?.roles ?? [])])];
-  const shownIds = (user?.clientIds ?? []).join("\n");
-  const shownAttributes = attributeLines(user).join("\n");
-  const box = (/** @type {string} */ id) =>
-    field(format.visible(id), "role", {
+function roleLabel(user, id) {
+  return user?.deletedRoles?.includes(id) ? `${id} (deleted)` : id;
+}
+
+/**
+ * @param {User | null} user
+ * @param {Role[]} roles
+ */
+function roleBoxes(user, roles) {
+  const offered = new Set([...roles.map((role) => role.id), ...(user?.roles ?? [])]);
+  if (offered.size === 0)
+    return dim(
+      "There are none yet. Without a role, a user can connect, but not publish or subscribe.",
+    );
+  return [...offered].map((id) =>
+    field(format.visible(roleLabel(user, id)), "role", {
       type: "checkbox",
       value: id,
-      checked: user ? user.roles.includes(id) : ids.length === 1,
-    });
+      checked: user ? user.roles.includes(id) : roles.length === 1,
+    }),
+  );
+}
+
+/**
+ * @param {Context} context
+ * @param {string | null} existing The user's name. `null` adds one.
+ * @param {() => unknown} then
+ * @param {(login: Login, roles: Role[]) => Promise<void>} show Shows how a device connects.
+ */
+function editAction(context, existing, then, show) {
+  /** @type {() => Promise<{value: User | null, headers: Record<string, string>}>} */
+  const loadUser = async () =>
+    existing === null
+      ? { value: null, headers: api.IF_NEW }
+      : api.getForChange(api.path`access/users/${existing}`);
   return action(context, {
-    label: user ? "Change" : "Add user",
-    title: user ? ["Change ", code(user.name)] : "Add a user",
+    label: existing ? "Change" : "Add user",
+    title: existing ? ["Change ", code(existing)] : "Add a user",
     harmless: true,
-    body: () => [
+    load: () => Promise.all([loadUser(), loadRoles()]),
+    body: ([{ value: user }, roles]) => [
       !user && field("User name", "name", { required: true }),
       passwordField(user ? "New password (optional; closes its connections)" : "Password"),
-      h(
-        "fieldset",
-        {},
-        h("legend", {}, "Roles"),
-        offered.map(box),
-        offered.length === 0 &&
-          dim(
-            "There are none yet. Without a role, a user can connect, but not publish or subscribe.",
-          ),
-      ),
+      h("fieldset", {}, h("legend", {}, "Roles"), roleBoxes(user, roles)),
       h(
         "label",
         {},
@@ -220,7 +233,7 @@ function editAction(context, user, ids, then, show) {
         h(
           "textarea",
           { name: "clientIds", rows: 3, autocapitalize: "none", spellcheck: "false" },
-          shownIds,
+          user?.clientIds?.join("\n"),
         ),
       ),
       h(
@@ -247,7 +260,7 @@ function editAction(context, user, ids, then, show) {
             autocapitalize: "none",
             spellcheck: "false",
           },
-          shownAttributes,
+          attributeLines(user).join("\n"),
         ),
       ),
       h(
@@ -260,45 +273,38 @@ function editAction(context, user, ids, then, show) {
         ),
       ),
     ],
-    run: async (
-      {
-        name = user?.name ?? "",
-        password,
-        generate,
-        clientIds: typedIds,
-        attributes: typedAttributes,
-      },
-      data,
-    ) => {
-      const path = api.path`access/users/${name}`;
-      if (!user && (await api.find(path)))
-        throw new Error("This user exists. Change it in the list.");
-      const lines = typedIds.split(/\r?\n/);
-      // An unchanged list is not sent, so that it cannot undo another operator's change.
-      const clientIds =
-        lines.join("\n") === shownIds ? undefined : lines.filter((line) => line.trim());
-      const attributes =
-        typedAttributes.replaceAll("\r", "") === shownAttributes
-          ? undefined
-          : parseAttributes(typedAttributes);
-      const { generatedPassword } = await api.send("PUT", path, {
+    run: async (values, { data, loaded: [{ value: user, headers }, roles] }) => {
+      const { name = existing ?? "", password, generate } = values;
+      const clientIds = values.clientIds
+        .split(/\r?\n/)
+        .map((line) => (user?.clientIds?.includes(line) ? line : line.trim()))
+        .filter(Boolean);
+      // Parsing would trim the values of attributes that were not touched.
+      const keepsAttributes =
+        values.attributes.replaceAll("\r", "") === attributeLines(user).join("\n");
+      const granted = data.getAll("role").map(String);
+      const answer = await api.send("PUT", api.path`access/users/${name}`, {
+        headers,
         body: {
           password: password || undefined,
           generatePassword: generate ? true : undefined,
-          roles: data.getAll("role"),
+          roles: granted,
           clientIds,
-          attributes,
+          attributes: keepsAttributes ? undefined : parseAttributes(values.attributes),
         },
       });
-      if (generatedPassword || (!user && password)) {
-        await show({
-          username: name,
-          password: generatedPassword,
-          roles: data.getAll("role").map(String),
-          clientIds: clientIds ?? user?.clientIds ?? [],
-        });
-      }
-      return `${user ? "Changed" : "Added"} ${name}.`;
+      const login = {
+        username: name,
+        password: answer.generatedPassword,
+        roles: granted,
+        clientIds,
+      };
+      if (login.password || (!user && password)) await show(login, roles);
+      const isUnseen = login.password && context.signal.aborted;
+      const advice = isUnseen
+        ? " You left before its password was shown, so generate another."
+        : "";
+      return `${user ? "Changed" : "Added"} ${name}.${advice}${format.warnings(answer)}`;
     },
     then,
   });
@@ -413,6 +419,7 @@ function stateAction(context, { name, enabled }, then) {
     label,
     title: [`${label} `, code(name), "?"],
     harmless: !enabled,
+    load: () => api.getForChange(api.path`access/users/${name}`),
     body: () =>
       h(
         "p",
@@ -421,9 +428,9 @@ function stateAction(context, { name, enabled }, then) {
           ? "Its connections are closed, and its logins are refused. Its sessions stay."
           : "The user can log in again.",
       ),
-    run: () =>
+    run: (_, { loaded: { headers } }) =>
       api
-        .send("PUT", api.path`access/users/${name}`, { body: { enabled: !enabled } })
+        .send("PUT", api.path`access/users/${name}`, { headers, body: { enabled: !enabled } })
         .then(() => `${label}d ${name}.`),
     then,
   });
@@ -438,24 +445,28 @@ function deleteAction(context, { name }, then) {
   return action(context, {
     label: "Delete",
     title: ["Delete ", code(name), "?"],
+    load: () => api.getForChange(api.path`access/users/${name}`),
     body: () => h("p", {}, "Its connections are closed. Its sessions stay until they expire."),
-    run: () => api.send("DELETE", api.path`access/users/${name}`).then(() => `Deleted ${name}.`),
+    run: (_, { loaded: { headers } }) =>
+      api
+        .send("DELETE", api.path`access/users/${name}`, { headers })
+        .then(() => `Deleted ${name}.`),
     then,
   });
 }
 
 /**
  * @param {Context} context
- * @param {string[]} ids
  * @param {() => unknown} then
  */
-function importAction(context, ids, then) {
+function importAction(context, then) {
   const progress = h("div", { class: "problem" });
   return action(context, {
     label: "Import",
     title: "Import users",
     harmless: true,
-    body: () => [
+    load: loadRoles,
+    body: (roles) => [
       h(
         "p",
         {},
@@ -464,25 +475,25 @@ function importAction(context, ids, then) {
       field("File", "file", { type: "file", required: true }),
       choice("Role for users without one", "role", [
         ["", "None"],
-        ...ids.map((id) => /** @type {[string, string]} */ ([id, format.visible(id)])),
+        ...roles.map(({ id }) => /** @type {[string, string]} */ ([id, format.visible(id)])),
       ]),
       field("Generate and download passwords for new users without one", "generate", {
         type: "checkbox",
       }),
       progress,
     ],
-    run: async ({ role, generate }, data) => {
+    review: reviewImport,
+    run: async (_, { reviewed: { request, logins } }) => {
       let isRunning = true;
       const show = (/** @type {Import | null} */ last) =>
         patch(progress, isRunning && last?.state === "IN_PROGRESS" && importNotice(last));
       const timer = setInterval(() => findImport().then(show, () => {}), PROGRESS_EVERY_MS);
       try {
-        const { users, updated, generatedPasswords } = await api.send("POST", "access/import", {
-          query: { role, generatePasswords: generate && "true" },
-          body: /** @type {File} */ (data.get("file")),
-        });
-        if (generatedPasswords?.length > 0) saveLogins(generatedPasswords);
-        return `Imported ${format.count(users, "user")}${updated > 0 ? `, of which ${format.number(updated)} existed` : ""}.`;
+        const answer = await api.send("POST", "access/import", request);
+        // Another operator may have added or deleted a user since the review.
+        const hasChanged = JSON.stringify(answer.generatedPasswords) !== JSON.stringify(logins);
+        if (hasChanged) saveLogins(answer.generatedPasswords);
+        return `Imported ${describeUsers(answer)}.${hasChanged ? " Other users needed passwords than before, so use the new download." : ""}`;
       } finally {
         isRunning = false;
         clearInterval(timer);
@@ -491,6 +502,43 @@ function importAction(context, ids, then) {
     },
     then,
   });
+}
+
+/**
+ * Checks the file, and saves its passwords before any user exists. The import derives the same ones from the seed.
+ * @param {Record<string, string>} values
+ * @param {FormData} data
+ * @returns {Promise<[import("../dom.js").Child, {request: Parameters<typeof api.send>[2], logins: unknown}]>}
+ */
+async function reviewImport({ role, generate }, data) {
+  const seed = format.hex(crypto.getRandomValues(new Uint8Array(SEED_BYTES)), "");
+  const request = {
+    query: { role, generatePasswords: generate && "true" },
+    headers: { "TroupeMQ-Password-Seed": seed },
+    body: /** @type {File} */ (data.get("file")),
+  };
+  const query = { ...request.query, dryRun: true };
+  const answer = await api.send("POST", "access/import", { ...request, query });
+  const logins = answer.generatedPasswords;
+  if (logins?.length > 0) saveLogins(logins);
+  const content = [
+    notice(
+      "plain",
+      format.visible(`This imports ${describeUsers(answer)}.${format.warnings(answer)}`),
+    ),
+    logins?.length > 0 &&
+      notice(
+        "warn",
+        `Your browser downloads ${format.count(logins.length, "password")} as logins.csv. Import only once that file is saved, because they cannot be shown later.`,
+        h("button", { type: "button", onclick: () => saveLogins(logins) }, "Download again"),
+      ),
+  ];
+  return [content, { request, logins }];
+}
+
+/** @param {{users: number, updated: number}} answer */
+function describeUsers({ users, updated }) {
+  return `${format.count(users, "user")}${updated > 0 ? `, of which ${format.number(updated)} existed` : ""}`;
 }
 
 /** @param {{name: string, password: string}[]} logins */
