@@ -9,13 +9,13 @@ use rustix::process::Signal;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::process::Command;
 
-use super::{accounts, add_api, failing_webhook, trio_with_api};
+use super::{OPERATOR_TOKEN, accounts, add_api, failing_webhook, trio_with_api};
 use crate::harness::config::Config;
 use crate::harness::kit::queue_full_at;
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 use crate::harness::script::{interop_skipped, run};
-use crate::harness::{SOON, program, repository};
+use crate::harness::{SOON, ports, program, repository};
 use crate::integrations::webhook::receiver::Receiver;
 use crate::mqtt::interop::javascript::modules;
 
@@ -67,6 +67,32 @@ async fn the_link_with_the_token_of_a_node_opens_the_console_in_chromium() {
     drive(script.env("CONSOLE_LINK", link.trim()), &mut [node]).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn each_dialog_does_what_it_says_beside_a_second_operator_in_chromium() {
+    if interop_skipped("the console in Chromium") {
+        return;
+    }
+    let _permit = acquire(Weight::Cluster);
+    let [kubemq, webhook] = [ports::reserve(), ports::reserve()];
+    let mut config = Config {
+        listeners: format!(
+            "<tcp-listener><port>{kubemq}</port><bind-address>127.0.0.1</bind-address><topic-grammar>kubemq</topic-grammar></tcp-listener>"
+        ),
+        more: format!(
+            "<security><authentication><built-in/></authentication></security><webhooks><webhook><name>erp</name>\
+             <url>http://127.0.0.1:{webhook}/</url><topic>ok/orders</topic></webhook></webhooks>"
+        ),
+        ..Config::default()
+    };
+    let api = add_api(&mut config, &accounts());
+    let node = Node::ready(config);
+    let mut script = script_command("confirmation_checks.mjs", api);
+    script.arg(format!("mqtt://{}", node.mqtt()));
+    script.arg(format!("mqtt://127.0.0.1:{kubemq}"));
+    script.env("WEBHOOK_PORT", webhook.to_string());
+    drive(script.env("OPERATOR_TOKEN", OPERATOR_TOKEN), &mut [node]).await;
+}
+
 fn script_command(script: &str, api: SocketAddr) -> Command {
     let mut command = Command::new("node");
     command.env("NODE_PATH", modules()).arg(
@@ -105,6 +131,7 @@ pub(crate) async fn drive(command: &mut Command, nodes: &mut [Node]) {
             "kill node3" => nodes[2].kill(),
             "start node3" => nodes[2].start(),
             "kill node1" => nodes[0].kill(),
+            "start node1" => nodes[0].start(),
             "pause node1" => nodes[0].signal(Signal::STOP),
             "resume node1" => nodes[0].signal(Signal::CONT),
             "reload node1" => {

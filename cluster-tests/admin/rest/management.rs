@@ -235,11 +235,7 @@ async fn a_bad_request_gets_a_4xx_with_the_cause() {
         refused(api.post(path, &body).await, 400, cause);
     }
     let publish = || api.request(Method::POST, "mqtt/publish");
-    refused(
-        answer(publish()).await,
-        400,
-        "Required body entity parameter is missing",
-    );
+    refused(answer(publish()).await, 400, "The request has no body");
     refused(
         answer(publish().body(r#"{"topic":"a"}"#)).await,
         415,

@@ -13,6 +13,7 @@ const connect = (password) => mqtt.connectAsync(brokers[0], { protocolVersion: 5
 /** Opens a dialog, fills its fields by their labels, and confirms it. */
 async function submit(name, values, within = main) {
   await button(name, within).click();
+  await button(name, dialog).waitFor();
   for (const [label, value] of Object.entries(values)) await dialog.getByLabel(label).last().fill(value);
   await inspect(`dialog-${name.toLowerCase().replace(" ", "-")}`);
   await button(name, dialog).click();
@@ -21,7 +22,7 @@ async function submit(name, values, within = main) {
 
 async function importFile(text) {
   await dialog.getByLabel("File").setInputFiles({ name: "devices.csv", mimeType: "text/csv", buffer: Buffer.from(text) });
-  await button("Import", dialog).click();
+  await button("Continue", dialog).click();
 }
 
 async function firstDevice() {
@@ -38,6 +39,7 @@ async function firstDevice() {
   await importFile("username;password;roles\nbus-1;pw;driver\n");
   await sees("On line 2: a role does not exist", dialog);
   await importFile(`username;password;roles\nbus-1;pw;device\nbus-2;pw;device\n${MARKUP};pw;\n`);
+  await button("Import", dialog).click();
   await sees("Imported 3 users.", page.locator("#toast"));
   await sees(MARKUP, region("Users"));
   await inspect("users");
@@ -127,6 +129,10 @@ async function importNames() {
   await dialog.getByLabel("Generate").check();
   const [download] = await Promise.all([page.waitForEvent("download"), importFile("username\ntram-1\n")]);
   const [, password] = Buffer.concat(await (await download.createReadStream()).toArray()).toString().match(/"tram-1","(\w+)"/);
+  assert.equal((await page.request.get(`${origin}/api/v1/access/users/tram-1`)).status(), 404, "a user exists before its password is saved");
+  await inspect("dialog-import");
+  await button("Import", dialog).click();
+  await sees("Imported 1 user.", page.locator("#toast"));
   await (await mqtt.connectAsync(brokers[0], { username: "tram-1", password, reconnectPeriod: 0 })).endAsync();
 }
 

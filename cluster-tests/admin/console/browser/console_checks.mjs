@@ -58,7 +58,7 @@ async function attention() {
   await isStacked();
   await inspect("attention");
   await list.getByRole("link", { name: "Connectors" }).click();
-  await sees("It keeps retrying");
+  await sees("It keeps trying to send the 57 queued messages.");
   await sees("orders/#", region("webhook-erp"));
   await inspect("connectors");
   await main.getByRole("link", { name: "Messages" }).click();
@@ -127,7 +127,7 @@ async function findAndDisconnect(plant) {
   await inspect("client");
   await button("Disconnect").focus();
   await page.keyboard.press("Enter");
-  await page.getByRole("dialog").waitFor();
+  await button("Disconnect", page.getByRole("dialog")).waitFor();
   await inspect("dialog");
   for (const key of ["Tab", "Tab", "Enter"]) await page.keyboard.press(key);
   assert.equal(await closed, 0x98);
@@ -252,8 +252,31 @@ async function failover() {
   await inspect("failovers");
 }
 
+/** Drains the other nodes before node3 dies, so that a majority remains and no client can connect. */
 async function forget() {
+  const drainOf = (node) => region("Nodes").getByRole("row", { name: node });
+  await open("Nodes and shards");
+  await sees("Clients can connect.");
+  for (const node of ["node1", "node2"]) {
+    await confirm("Drain", drainOf(node));
+    await sees(`Drained ${node}.`, page.locator("#toast"));
+  }
+  await sees("no client can connect if node3 fails");
+  await button("Drain", drainOf("node3")).click();
+  await sees("No other node accepts clients", page.getByRole("dialog"));
+  await page.keyboard.press("Escape");
   await ask("kill node3");
+  await sees("Down. No client can connect.");
+  await sees("No node accepts clients", page.getByRole("banner"));
+  await inspect("no-service");
+  for (const node of ["node1", "node2"]) {
+    await confirm("Undrain", drainOf(node));
+    await sees(`${node} accepts clients again.`, page.locator("#toast"));
+  }
+  await page.goto(`${origin}/console/#/overview?seconds=3600`);
+  await sees("Means of 12 s", main.locator(".legend"));
+  for (const label of ["node1 drained", "node2 drained", "node3 lost"]) await sees(label, main.locator(".plot"));
+  await inspect("marks");
   await open("Nodes and shards");
   await confirm("Forget");
   await sees("2 of 2 nodes up", page.getByRole("banner"));

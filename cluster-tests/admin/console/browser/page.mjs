@@ -55,6 +55,8 @@ export async function inspect(name) {
     await page.emulateMedia({ colorScheme });
     await picture(colorScheme);
   }
+  const scrolls = (table) => table.querySelector("td.actions") && table.scrollWidth > table.clientWidth + 1;
+  for (const table of await main.locator(".table").elementHandles()) assert.ok(!(await table.evaluate(scrolls)), `${name} has no room for its buttons`);
   await page.setViewportSize(PHONE);
   const overflow = await page.evaluate(() => document.documentElement.scrollWidth - innerWidth);
   await picture("phone");
