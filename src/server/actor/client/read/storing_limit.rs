@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[actix_rt::test]
-    async fn above_twice_the_budget_only_a_large_publish_waits() {
+    async fn far_above_the_budget_only_a_large_publish_waits() {
         let mut client = connected();
         tokio::time::pause();
         let _charge = client.local.node().memory().storing.exceed(2);

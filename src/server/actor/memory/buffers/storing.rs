@@ -2,7 +2,8 @@
 //!
 //! While it is exceeded, each client may have one message waiting (`client/read/storing_limit.rs`).
 //! Many clients could fill the memory with one large message each, so those messages take turns,
-//! up to twice the budget.
+//! up to a quarter beyond the budget. A message takes three times its size while it is written: as
+//! itself, as a log entry and in the log's buffer.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -65,7 +66,7 @@ impl StoringBudget {
             // It sleeps first, or a client whose message was just stored would pass the others.
             loop {
                 tokio::time::sleep(CHECK_INTERVAL).await;
-                if bytes.used() <= bytes.max().saturating_mul(2) {
+                if bytes.used() <= bytes.max().saturating_add(bytes.max() / 4) {
                     return place;
                 }
             }
@@ -97,7 +98,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn large_messages_stay_near_twice_the_budget_and_every_client_gets_its_turn() {
+    async fn large_messages_stay_near_the_budget_and_every_client_gets_its_turn() {
         const CLIENTS: usize = 500;
         const MESSAGE_BYTES: usize = 100_000;
         let budget = StoringBudget::new(1 << 20);
@@ -107,7 +108,7 @@ mod tests {
                 let turn = budget.turn().await;
                 let _charge = budget.charge(MESSAGE_BYTES);
                 drop(turn);
-                assert!(budget.used() <= 2 * budget.max() + MESSAGE_BYTES + OVERHEAD_BYTES);
+                assert!(budget.used() <= budget.max() / 4 * 5 + MESSAGE_BYTES + OVERHEAD_BYTES);
                 turns.lock().push(number);
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
