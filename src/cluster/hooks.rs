@@ -61,10 +61,6 @@ pub trait Hooks: Send + Sync + 'static {
     fn has_unlimited_queues(&self) -> Option<bool> {
         None
     }
-    /// `None` until it is known.
-    fn excess_capacity(&self) -> Option<ExcessCapacity> {
-        None
-    }
     /// Follows `applied`, with the index of the last entry that caused the events.
     fn applied_through(&self, _index: u64, _events: &[Event]) {}
     /// `Cluster::suspected_peers` has changed.
@@ -75,13 +71,4 @@ pub trait Hooks: Send + Sync + 'static {
     /// long. All connections must close. A new incarnation is already in force, unless the disk is
     /// slow to store it: then this is called again once it is.
     fn incarnation_lost(&self);
-}
-
-/// The cluster's room for queues beyond their limits in messages.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ExcessCapacity {
-    /// Other data needs the room of the queues whose grace period has ended.
-    pub is_needed: bool,
-    /// What is lacking for new excess.
-    pub shortage: Option<troupemq_core::signal::shortage::Shortage>,
 }

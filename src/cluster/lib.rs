@@ -49,7 +49,6 @@ pub use env::{clock, random};
 pub use env::{simulated, socket as transport_socket};
 pub use error::{ClusterError, SubmitError};
 pub use handle::Cluster;
-pub use hooks::ExcessCapacity;
 pub use hooks::Hooks;
 pub use membership::leave::LeaveError;
 pub use membership::removal::RemoveError;

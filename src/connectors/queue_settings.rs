@@ -9,6 +9,10 @@ use troupemq_server::consumer::ConsumerSpec;
 pub(crate) const FILTERS: &str =
     "a topic filter without $share, with + as a whole level and # as the whole last level";
 
+/// Describes a connector's queue without a limit in messages.
+pub(crate) const NO_LIMIT: &str =
+    "no limit, or 1000000 if the queue has another limit, or the queues of sessions have one";
+
 pub(crate) fn is_filter(text: &str) -> bool {
     topic_filter::is_valid(text) && !text.starts_with("$share/")
 }
@@ -16,8 +20,8 @@ pub(crate) fn is_filter(text: &str) -> bool {
 /// The limits of a connector's replicated queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct QueueSettings {
-    pub max_messages: u32,
-    /// `None` is the default of [`ConsumerSpec::queue_bytes_max`].
+    /// See [`ConsumerSpec::queue_messages_max`].
+    pub max_messages: Option<u32>,
     pub max_bytes: Option<u64>,
     pub(crate) keep_expired: bool,
 }
@@ -31,9 +35,9 @@ impl QueueSettings {
                 1..=i64::from(i32::MAX),
                 description,
             )
-            .default(1_000_000),
+            .if_absent(NO_LIMIT),
             Rule::bytes(&format!("{path}/max-bytes"), 1, description)
-                .if_absent("4 GiB, or the limit for a session if that is higher"),
+                .if_absent("no limit, or at least 4 GiB if the queue has a limit in messages"),
             Rule::flag(
                 &format!("{path}/keep-expired"),
                 false,
@@ -44,7 +48,7 @@ impl QueueSettings {
 
     pub(crate) fn read(queue: &View<'_>) -> Self {
         Self {
-            max_messages: queue.get("max-messages"),
+            max_messages: queue.optional("max-messages"),
             max_bytes: queue.optional("max-bytes"),
             keep_expired: queue.flag("keep-expired"),
         }

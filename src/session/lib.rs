@@ -55,6 +55,7 @@ pub use interface::activity::{Activity, Denial, Fault, FaultKind, RefusedDeliver
 pub use interface::auth_input::{AuthInput, Stage};
 pub use lazy_box::LazyBox;
 pub use limits::alias_memory::AliasMemory;
+pub use limits::peer::QuotaCause;
 pub use machine::{Machine, Now};
 pub use outbound::refused::{KeptMemory, KeptMessage};
 pub use settings::{KeepAlivePolicy, RefuseConnections, ServerReference, SessionSettings};

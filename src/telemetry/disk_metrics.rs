@@ -38,7 +38,7 @@ impl DiskMetrics {
                 IntGaugeVec::new(
                     Opts::new(
                         "troupemq_grace_room_bytes",
-                        "What the queues in their grace period can still take, on the fullest node.",
+                        "The size above which a stored queue is full, by the resource that limits it.",
                     ),
                     &["resource"],
                 )?,

@@ -63,7 +63,7 @@ pub struct NodeMetrics {
     shard_fetched_bytes: IntGaugeVec,
     /// Publishes refused because all stored queues together were full.
     pub stored_limit_refusals_total: IntCounter,
-    /// Publishes refused under the queue strategy `reject`, before they were submitted.
+    /// Publishes refused for a full queue, before they were submitted.
     pub queue_full_refusals_total: IntCounter,
     /// Publishers that wait, by receiver. A series exists only while its receiver holds them back.
     pub backpressure_waiting_publishers: IntGaugeVec,
@@ -185,7 +185,7 @@ impl NodeMetrics {
             queue_full_refusals_total: counter(
                 registry,
                 "queue_full_refusals_total",
-                "Publishes refused for all receivers under the queue strategy reject.",
+                "Publishes that this node refused because a stored queue was full.",
             )?,
             backpressure_waiting_publishers: added(registry, waiting)?,
             backpressure_releases_total: counter(

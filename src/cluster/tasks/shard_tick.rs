@@ -3,7 +3,6 @@
 //! takes snapshots by log size.
 
 pub(super) mod clock_sync;
-mod excess;
 mod lost;
 mod outage;
 pub(crate) mod peer_time;
@@ -76,7 +75,6 @@ async fn tick(node: Arc<ClusterState>) {
     let mut volatile_at = Instant::now() + VOLATILE_FLUSH_INTERVAL;
     let flushing = Arc::new(AtomicBool::new(false));
     let mut logged: Vec<Logged> = node.groups.iter().map(|_| Logged::default()).collect();
-    let mut reclaim = excess::Reclaim::default();
     let mut meta_changed = node.meta.watch();
     loop {
         tokio::select! {
@@ -98,7 +96,6 @@ async fn tick(node: Arc<ClusterState>) {
             flush_state(&node, &flushing, are_volatile_due);
         }
         node.unconsumed.store(unconsumed(&node), Ordering::Relaxed);
-        let can_make_room = reclaim.is_possible(&node);
         let has_version = node.has_supported_version();
         let shards = node.shards.iter().filter(|_| has_version);
         for ((shard, in_flight), outage) in shards.zip(&in_flight).zip(&outages) {
@@ -110,7 +107,7 @@ async fn tick(node: Arc<ClusterState>) {
             restart_waits(&node, shard, in_flight);
             outage.tick(&node, shard);
             if shard.leads() {
-                excess::set_shortage(&node, shard, in_flight, can_make_room);
+                clear_shortage(&node, shard, in_flight);
                 expire(&node, shard, in_flight, outage);
                 lost::end_dead(&node, shard, in_flight);
                 if trim || shard.outbox_bytes() >= TRIM_BYTES {
@@ -157,7 +154,7 @@ fn expire(
     });
 }
 
-/// The next batch of what is due, of the excess whose room is needed, and of unused retained copies.
+/// The next batch of what is due, and of unused retained copies.
 fn next_removals(
     node: &ClusterState,
     shard: &Shard,
@@ -165,7 +162,6 @@ fn next_removals(
     is_first_of_tick: bool,
 ) -> Vec<Command> {
     let mut commands = Vec::from_iter(due(node, shard, outage, is_first_of_tick));
-    commands.extend(excess::drop_commands(node, shard, outage));
     let now_ms = shard.clock.measured_ms().unwrap_or(0);
     let max = EXPIRE_LIMIT as usize;
     commands.extend(shard.state.read().forget_unused_copies(now_ms, max));
@@ -245,6 +241,18 @@ fn configure(node: &Arc<ClusterState>, shard: &Arc<Shard>, in_flight: &Arc<Mutex
         let command = Command::Configure { version, grace_s };
         submit(node, shard, command, in_flight, |in_flight| {
             in_flight.rules = false
+        });
+    }
+}
+
+/// The publisher's node decides about room, so a shortage of an earlier release would never end.
+fn clear_shortage(node: &Arc<ClusterState>, shard: &Arc<Shard>, in_flight: &Arc<Mutex<InFlight>>) {
+    let command = shard.state.read().clear_shortage_command();
+    if let Some(command) = command
+        && !std::mem::replace(&mut in_flight.lock().shortage, true)
+    {
+        submit(node, shard, command, in_flight, |in_flight| {
+            in_flight.shortage = false
         });
     }
 }

@@ -118,7 +118,7 @@ fn spec(settings: &MongoSettings) -> ConsumerSpec {
     );
     settings.queue.apply_to(&mut spec);
     if buffer.strategy != BufferStrategy::BlockingQueue {
-        spec.queue_messages_max = buffer.capacity;
+        spec.queue_messages_max = Some(buffer.capacity);
         spec.queue_bytes_max = Some(buffer.max_bytes);
         spec.discard_oldest = buffer.strategy == BufferStrategy::RingBuffer;
     }

@@ -56,6 +56,8 @@ pub enum Kind {
     SubscribeDeniedByService,
     /// A packet was refused, because the authorization service gave no answer.
     AuthorizationUnavailable,
+    /// A message was not acknowledged until the stored queues had room for it.
+    WaitedForRoom,
     /// A kind that only a newer node knows.
     #[serde(other)]
     Unknown,

@@ -34,7 +34,7 @@ const GAUGES: [Metric; 7] = [
     ),
     (
         "troupemq_connector_backlog_limit_messages",
-        "The limit of the connector's queue",
+        "The limit of the connector's queue, or 0 if it has none",
         |status| status.backlog_max,
     ),
     (

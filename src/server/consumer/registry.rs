@@ -167,7 +167,8 @@ impl Registry {
                 }
                 status.backlog = queue.messages as u64;
                 status.backlog_bytes = queue.bytes;
-                status.backlog_max = queue.declaration.messages_max.into();
+                let messages_max = Some(queue.declaration.messages_max).filter(|it| *it < u32::MAX);
+                status.backlog_max = messages_max.map_or(0, u64::from);
                 status.oldest_age_ms = status.oldest_age_ms.filter(|_| queue.messages > 0);
             }
         };

@@ -24,8 +24,29 @@ pub(crate) struct Peer {
     pub(crate) kubemq: bool,
     /// See [`Connect::is_bridge`].
     pub(crate) bridge: bool,
-    /// See `Machine::set_memory_full`.
-    pub(crate) is_memory_full: bool,
+    /// See `Machine::set_quota_cause`.
+    pub(crate) quota_cause: Option<QuotaCause>,
+}
+
+/// Why a packet is refused with Quota exceeded.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum QuotaCause {
+    FullQueue,
+    Memory,
+    Disk,
+    StoredBytes,
+}
+
+impl QuotaCause {
+    /// It names no client, because the refused one may belong to another tenant.
+    pub const fn text(self) -> &'static str {
+        match self {
+            Self::FullQueue => "a subscriber's queue is full",
+            Self::Memory => "the cluster's memory is full",
+            Self::Disk => "the disk space for stored messages is used up",
+            Self::StoredBytes => "the stored queues have reached stored-max-bytes",
+        }
+    }
 }
 
 impl Peer {
@@ -40,7 +61,7 @@ impl Peer {
                 && properties.request_problem_information.unwrap_or(true),
             kubemq: false,
             bridge: connect.is_bridge(),
-            is_memory_full: false,
+            quota_cause: None,
         }
     }
 
@@ -52,7 +73,7 @@ impl Peer {
             problem_information: false,
             kubemq: false,
             bridge: false,
-            is_memory_full: false,
+            quota_cause: None,
         }
     }
 
@@ -67,11 +88,11 @@ impl Peer {
             *reason_string = None;
             user_properties.clear();
         }
-        if self.is_memory_full
+        if let Some(cause) = self.quota_cause
             && let Some((Some(reason), _)) = explanation(&mut packet)
             && &**reason == ReasonCode::QuotaExceeded.name()
         {
-            *reason = ByteString::from_static("the cluster's memory is full");
+            *reason = ByteString::from_static(cause.text());
         }
         let mut fits = self.fits(&packet);
         if !fits && let Some(reason_string) = any_reason_string(&mut packet) {

@@ -9,7 +9,6 @@ use parking_lot::Mutex;
 use crate::actor::ServerContext;
 use crate::actor::control::flush_times;
 use crate::actor::mailbox::clock;
-use crate::actor::memory::excess_monitor;
 use crate::actor::memory::state::disk_budget::Allowance;
 use crate::cluster::PeerMessage;
 use crate::cluster::blocking::blocking;
@@ -42,7 +41,6 @@ struct Last {
 
 impl DiskMonitor {
     pub(crate) fn new(node: Arc<ServerContext>, storage: Arc<Storage>) -> Arc<Self> {
-        excess_monitor::listen(&node);
         Arc::new(Self {
             node,
             storage,
@@ -100,11 +98,6 @@ impl DiskMonitor {
         self.node
             .disk
             .sample((cluster.node(), allowance), &peers, mono_ms);
-        let disk = last.sample.map(|(space, state)| match state {
-            DiskState::Full => (0, space.reserve_bytes),
-            _ => (space.available_bytes, space.reserve_bytes),
-        });
-        excess_monitor::sample(&self.node, cluster, disk);
         let Some((space, state)) = last.sample else {
             return;
         };

@@ -62,11 +62,15 @@ impl SessionCounts {
                 counted.persistent += 1;
                 counted.sessions.observe(session.queue.entries.len() as f64);
             }
-            counted.nearly_full += usize::from(is_nearly_full(&session.queue, &session.queue_head));
+            let is_limited = !state.is_session_unlimited(&session.client);
+            counted.nearly_full +=
+                usize::from(is_limited && is_nearly_full(&session.queue, &session.queue_head));
         }
         for (_, group) in state.groups() {
             counted.groups.observe(group.queue.entries.len() as f64);
-            counted.nearly_full += usize::from(is_nearly_full(&group.queue, &group.queue_head));
+            let is_limited = !state.has_unlimited_queues();
+            counted.nearly_full +=
+                usize::from(is_limited && is_nearly_full(&group.queue, &group.queue_head));
         }
         counted
     }

@@ -95,7 +95,8 @@ impl Condition {
 
     pub(super) fn of_memory_queue(node: &ServerContext, messages: usize) -> Option<Self> {
         let limit = u64::from(node.settings.queue.max_queue_size);
-        (messages as u64 >= limit.max(1)).then_some(Self::QueueFull {
+        let is_limited = !node.resources().has_unlimited_queues;
+        (is_limited && messages as u64 >= limit.max(1)).then_some(Self::QueueFull {
             messages,
             limit,
             is_connected: true,

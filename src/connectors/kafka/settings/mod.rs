@@ -52,7 +52,7 @@ pub(super) struct ToKafka {
     pub topic: String,
     pub acks: Acks,
     pub max_request_bytes: usize,
-    pub max_queue_size: u32,
+    pub max_queue_size: Option<u32>,
     pub key: RecordKey,
     pub metadata: bool,
 }

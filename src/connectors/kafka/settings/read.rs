@@ -194,7 +194,7 @@ impl Reader {
             topic: topic?,
             acks: view.choice("kafka-acks", ACKS),
             max_request_bytes: view.get("kafka-max-request-size-bytes"),
-            max_queue_size: view.get("max-queue-size"),
+            max_queue_size: view.optional("max-queue-size"),
             key: view.choice("record-key", RECORD_KEYS),
             metadata: view.flag("record-metadata/enabled"),
         };

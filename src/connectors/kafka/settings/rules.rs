@@ -154,7 +154,7 @@ fn to_kafka(mapping: &str) -> Vec<Rule> {
             1..=i64::from(u32::MAX),
             "The most messages that wait for Kafka.",
         )
-        .default(1_000_000),
+        .if_absent(crate::queue_settings::NO_LIMIT),
         Rule::choice(
             &at("record-key"),
             RECORD_KEYS,

@@ -65,7 +65,7 @@ fn defaults_are_durable_and_the_old_element_names_work() {
     let from = &settings.from_kafka[0];
     assert_eq!(
         (to.acks, to.key, to.max_request_bytes, to.max_queue_size),
-        (Acks::All, RecordKey::Topic, 1_048_576, 1_000_000)
+        (Acks::All, RecordKey::Topic, 1_048_576, None)
     );
     assert_eq!(
         (from.group.as_str(), from.start_at_end, warnings.as_str()),

@@ -1,14 +1,13 @@
 //! The queues that may exceed their limit in messages.
 //!
 //! A queue may do so during the grace period, and for a burst of the broker's own messages. What it
-//! holds beyond the limit is its *excess*. The shard's leader tells the shard when the cluster has
-//! no capacity for more.
+//! holds beyond the limit is its *excess*.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::grace::{GraceClock, GracePeriod};
+use super::grace::GracePeriod;
 use super::held::Held;
 use super::limits::{Arrival, Bounds};
 use super::queue::{Queue, QueueHead};
@@ -77,11 +76,6 @@ impl Excess {
             ..decode(key, rest)?
         })
     }
-
-    /// Its place in `Excesses::by_activity`, if it has one.
-    fn activity(&self) -> Option<(bool, u64)> {
-        (self.held.entries > 0).then_some((self.is_used_up(), self.active_ms))
-    }
 }
 
 /// Whether a queue is so short that its publishers do not wait for it.
@@ -115,9 +109,6 @@ pub(crate) struct Excesses {
     /// See `Command::SetExcessMax`.
     pub max: Option<Held>,
     by_owner: BTreeMap<QueueOwner, Excess>,
-    /// The queues that are beyond their limits, by whether they have used up their grace period, and
-    /// then by `Excess::active_ms`.
-    by_activity: BTreeSet<((bool, u64), QueueOwner)>,
     /// The sum of the excess.
     total: Held,
 }
@@ -129,17 +120,6 @@ impl Excesses {
 
     pub(crate) fn owners(&self) -> impl Iterator<Item = &QueueOwner> {
         self.by_owner.keys()
-    }
-
-    /// The queues beyond their limits whose grace period may have ended. Those that have been
-    /// inactive for the longest time come first.
-    pub(crate) fn expired(&self, clock: GraceClock) -> impl Iterator<Item = &QueueOwner> {
-        let inactive = (self.by_activity.iter()).take_while(move |((is_used_up, active_ms), _)| {
-            !is_used_up && clock.has_passed(*active_ms)
-        });
-        let used_up =
-            (self.by_activity.iter().rev()).take_while(|((is_used_up, _), _)| *is_used_up);
-        inactive.chain(used_up).map(|(_, owner)| owner)
     }
 
     /// In cluster version 9, the most excess for a queue that has `own`: half of what the other
@@ -180,14 +160,6 @@ impl Excesses {
         };
         let [from, to] = [before, next].map(Option::unwrap_or_default);
         self.total = self.total.minus(from.held).plus(to.held);
-        if from.activity() != to.activity() {
-            if let Some(activity) = from.activity() {
-                self.by_activity.remove(&(activity, owner.clone()));
-            }
-            if let Some(activity) = to.activity() {
-                self.by_activity.insert((activity, owner.clone()));
-            }
-        }
         before
     }
 

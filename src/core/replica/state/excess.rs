@@ -1,7 +1,7 @@
-//! Decides when a queue may exceed its limit in messages, and which excess may be removed.
+//! Decides when a queue may exceed its limit in messages.
 //!
-//! During the grace period, a queue takes messages while the cluster has room, and none that it
-//! took is removed. Afterwards, its excess stays only until the room is needed.
+//! During the grace period, a queue takes messages while the cluster has room. Releases up to 0.6.0
+//! also removed excess afterwards, which the replay of their logs repeats.
 
 use bytestring::ByteString;
 
@@ -19,11 +19,6 @@ use crate::signal::shortage::Shortage;
 /// outlasts a failover, in which no acknowledgement is applied. Changing it needs a new cluster
 /// version.
 const BURST_IDLE_MAX_MS: u64 = 10_000;
-/// One batch of `DropExcess` commands ends once it removes this many entries or bytes.
-const BATCH_MAX: Held = Held {
-    entries: 256,
-    bytes: 1024 * 1024,
-};
 
 /// How a queue treats one message.
 pub(crate) struct Plan {
@@ -200,16 +195,6 @@ impl State {
         }
     }
 
-    /// `grace_clock` at `now_ms`, because an idle shard has no entry that would advance its time.
-    fn removal_clock(&self, now_ms: u64) -> GraceClock {
-        let mut clock = self.grace_clock();
-        clock.now_ms = clock.now_ms.max(now_ms);
-        if is_queue_fault(QueueFault::RemovedInGrace) {
-            clock.grace_ms = 0;
-        }
-        clock
-    }
-
     /// When the subscriber was last active, and whether it is known to be offline. The members of a
     /// shared subscription belong to other shards, so only their acknowledgements count.
     fn activity(&self, owner: &QueueOwner, excess: &Excess) -> (u64, bool) {
@@ -331,16 +316,16 @@ impl State {
         self.excesses.get(owner).map_or(0, |it| it.exempt)
     }
 
-    /// The number of a queue's entries that may be removed when their room is needed. With
+    /// The number of a queue's entries that `Command::DropExcess` removes. With
     /// `reject`, a queue keeps all that it has accepted.
-    pub(crate) fn expired_excess(&self, owner: &QueueOwner, now_ms: u64) -> u32 {
+    pub(crate) fn expired_excess(&self, owner: &QueueOwner) -> u32 {
         let (Some((queue, head)), Some(mut excess)) =
             (self.queue_and_head(owner), self.excesses.get(owner))
         else {
             return 0;
         };
         let (active_ms, is_offline) = self.activity(owner, &excess);
-        let clock = self.removal_clock(now_ms);
+        let clock = self.grace_clock();
         if self.queues.rejects() || !(excess.is_used_up() || clock.has_passed(active_ms)) {
             return 0;
         }
@@ -350,52 +335,19 @@ impl State {
         (self.len_for_limit(owner, queue, &excess)).saturating_sub(head.limit)
     }
 
-    /// The queues that `DropExcess` would shorten, with the number of their expired entries.
-    fn queues_with_expired_excess(
-        &self,
-        now_ms: u64,
-    ) -> impl Iterator<Item = (&QueueOwner, &Queue, u32)> {
-        let candidates =
-            (!self.queues.rejects()).then(|| self.excesses.expired(self.removal_clock(now_ms)));
-        candidates.into_iter().flatten().filter_map(move |owner| {
-            let entries = self.expired_excess(owner, now_ms);
-            let queue = self.queue_of(owner).filter(|_| entries > 0)?;
-            queue.excess_slots().next_back()?;
-            Some((owner, queue, entries))
-        })
+    /// The command that clears a shortage that a leader of an earlier release has set.
+    pub fn clear_shortage_command(&self) -> Option<Command> {
+        self.excesses.shortage.map(|_| Command::SetShortage(None))
     }
 
-    /// `now_ms` is in shard time.
-    pub fn has_expired_excess(&self, now_ms: u64) -> bool {
-        self.queues_with_expired_excess(now_ms).next().is_some()
+    /// The bytes of a queue, as the room counts them for a message on `topic`.
+    pub fn queue_bytes(&self, owner: &QueueOwner, _topic: Option<&str>) -> u64 {
+        self.queue_of(owner).map_or(0, Queue::bytes)
     }
 
-    /// The next commands that make room for other messages.
-    pub fn drop_excess_commands(&self, now_ms: u64) -> Vec<Command> {
-        let mut batch = Held::default();
-        self.queues_with_expired_excess(now_ms)
-            .map_while(|(owner, queue, entries)| {
-                let has_room = batch.fits(BATCH_MAX);
-                let average_bytes = queue.bytes() / queue.counted().max(1) as u64;
-                batch = batch.plus(Held {
-                    entries,
-                    bytes: average_bytes * u64::from(entries),
-                });
-                has_room.then_some(owner)
-            })
-            .filter_map(|owner| {
-                let drop = Command::DropExcess {
-                    owner: owner.clone(),
-                };
-                let identity = self.identity(owner.clone().into())?;
-                Some(identity.guard(drop))
-            })
-            .collect()
-    }
-
-    /// The command that tells the shard what the cluster lacks for new excess. `None` if it knows.
-    pub fn shortage_command(&self, shortage: Option<Shortage>) -> Option<Command> {
-        (self.rules.has(since::GRACE_PERIODS) && self.excesses.shortage != shortage)
-            .then(|| Command::SetShortage(shortage))
+    /// Whether a further message would be excess.
+    pub fn is_at_message_limit(&self, owner: &QueueOwner) -> bool {
+        self.queue_and_head(owner)
+            .is_some_and(|(queue, head)| queue.counted() >= head.limit as usize)
     }
 }

@@ -4,9 +4,10 @@ use std::cell::RefCell;
 
 use actix::Context;
 
+use crate::actor::findings::Kind;
 use crate::actor::mailbox::messages::ClientItem;
 use crate::actor::queue::QueueItem;
-use crate::mqtt::Source;
+use crate::mqtt::{ReasonCode, Source};
 
 use super::Client;
 
@@ -44,6 +45,11 @@ impl Client {
     fn handle_item(&mut self, item: ClientItem, ctx: &mut Context<Self>) {
         match item {
             ClientItem::Leave => self.leave(ctx),
+            ClientItem::Overflowed => self.disconnect(
+                Kind::ClosedAtLimit,
+                ReasonCode::QuotaExceeded,
+                "the client read too slowly, and its queue in memory has dropped a message",
+            ),
             ClientItem::Deliver(delivery) if matches!(delivery.source, Source::Pattern(_)) => {
                 self.deliver_from_pattern(*delivery)
             }

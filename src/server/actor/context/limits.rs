@@ -7,10 +7,11 @@ use tokio::sync::Semaphore;
 use super::resources::Resources;
 use super::{NodeSettings, ServerContext};
 use crate::actor::flow::receiver_window::{ReceiverWindows, Usage};
+use crate::actor::flow::room_waits::RoomWaits;
 use crate::actor::flow::tenant_pending::TenantPending;
 use crate::actor::mailbox::inbox::InboxPressure;
 use crate::actor::memory::state::MemoryAdmission;
-use crate::actor::memory::state::excess::ExcessSamples;
+use crate::actor::memory::state::room::RoomSample;
 use crate::actor::memory::state::transit::TransitLimit;
 use crate::actor::memory::state::usage::Memory;
 use crate::actor::order::state::recent_wills::RecentWills;
@@ -30,7 +31,8 @@ pub(crate) struct NodeLimits {
     resources: Resources,
     memory: Memory,
     memory_admission: MemoryAdmission,
-    pub(crate) excess: ExcessSamples,
+    pub(crate) room: RoomSample,
+    pub(crate) room_waits: RoomWaits,
     pub(crate) broadcasts: Arc<TransitLimit>,
     pub(crate) uploads: Arc<TransitLimit>,
     pub(crate) windows: ReceiverWindows,
@@ -50,7 +52,8 @@ impl NodeLimits {
             resources,
             memory: Memory::new(settings, &resources),
             memory_admission: MemoryAdmission::new(metrics.memory.refusals_total.clone()),
-            excess: ExcessSamples::default(),
+            room: RoomSample::default(),
+            room_waits: RoomWaits::default(),
             broadcasts: Arc::default(),
             uploads: Arc::default(),
             windows: ReceiverWindows::default(),

@@ -211,10 +211,6 @@ impl Hooks for NodeHooks {
         Some(self.0.resources().has_unlimited_queues)
     }
 
-    fn excess_capacity(&self) -> Option<crate::cluster::ExcessCapacity> {
-        self.0.limits.excess.capacity()
-    }
-
     fn applied_through(&self, index: u64, events: &[Event]) {
         for event in events {
             if let Event::Subscribed { client, .. } = event

@@ -20,6 +20,7 @@ pub(crate) mod peer_stream;
 pub mod rate_limit;
 pub(crate) mod read_ahead;
 pub(crate) mod receiver_window;
+pub(crate) mod room_waits;
 pub(crate) mod send_ahead;
 pub(crate) mod tenant_pending;
 pub mod throttle;

@@ -22,6 +22,9 @@ use crate::actor::memory::buffers::byte_budget::ByteBudget;
 /// A message to a client actor, from its hub or its queue.
 #[derive(Debug)]
 pub(crate) enum ClientItem {
+    /// The in-memory queue has dropped a QoS 1 or 2 message. The connection ends, so that the client
+    /// learns of the gap.
+    Overflowed,
     Deliver(Box<Delivery>),
     /// The PUBREC for this entry was stored on an earlier connection.
     ResumeRelease {
@@ -175,6 +178,8 @@ pub enum HubItem {
         connection: u64,
         reason_code: ReasonCode,
     },
+    /// These connections have missed a QoS 1 or 2 message. See `ClientItem::Overflowed`.
+    Overflowed { connections: Vec<u64> },
     /// The connection's client has been banned.
     Banned { connection: u64, reason: String },
     /// Close all connections at once: the incarnation has ended, or there is no time left to drain.

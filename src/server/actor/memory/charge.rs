@@ -6,8 +6,8 @@
 //! These commands are not charged, and never wait:
 //!
 //! - Acknowledgements, deletions, expiry and disconnects, which make room.
-//! - Wills and events, which have no sender to refuse. `messages` leaves out the queues that have no
-//!   memory for them, and bounds the reports of that.
+//! - Wills and events, which have no sender to refuse. `room` leaves out the queues that have no
+//!   space for them, and `messages` bounds the reports of that.
 //! - Commands that move a stored message, such as its assignment to a member of a group.
 //! - Settings, and the small tables that have a limit of their own.
 

@@ -13,16 +13,16 @@
 //! | `state/cluster_budget.rs` | One node's share of a resource that all nodes spend |
 //! | `state/admission.rs`, `state/disk_budget.rs` | That share of the memory, and of the disks |
 //! | `charge.rs` | The `Cost` of a command, and the one function that charges it |
-//! | `messages.rs` | The `Need` of a message, and the abandoned queues that drop it |
+//! | `messages.rs` | The `Need` of a retained message, and the memory for reports of drops |
 //! | `state/transit.rs` | Makes broadcasts and large payloads wait for each other |
-//! | `state/excess.rs`, `excess_monitor.rs` | The capacity for queues beyond their limits |
+//! | `state/room.rs`, `room.rs` | The size at which a stored queue is full |
 //! | `buffers/`, `state/usage.rs` | The shares of the memory budget, and the buffers that count against them |
 //!
 //! `client/connect/memory.rs` chooses the `Need` of a session, and refuses it.
 
 pub mod buffers;
 pub mod charge;
-pub mod excess_monitor;
 pub(crate) mod messages;
 pub mod monitor;
+pub mod room;
 pub mod state;

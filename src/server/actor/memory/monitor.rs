@@ -67,6 +67,18 @@ pub fn start_with(
 
 impl<M: Fn(&mut Footprint) -> Option<MemoryUse>> Monitor<M> {
     fn sample(&mut self) {
+        self.sample_memory();
+        let node = &self.node;
+        super::room::sample(node);
+        let waits = &node.limits.room_waits;
+        waits.resume(clock::now().mono_ms, |owner, topic| {
+            node.is_queue_full(owner, topic)
+        });
+        let waiting_bytes_max = node.buffer_limit(Share::Waiting);
+        node.memory().waiting.sample(waiting_bytes_max);
+    }
+
+    fn sample_memory(&mut self) {
         let node = &self.node;
         let Some(cluster) = node.cluster() else {
             return;

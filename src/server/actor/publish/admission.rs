@@ -2,19 +2,21 @@
 //!
 //! The checks read the local replicas, so messages that are on their way can exceed the limits.
 
+mod full_queues;
 mod stored_share;
 
 use std::sync::Arc;
 
 use bytestring::ByteString;
 
+use self::full_queues::Shortfall;
 use super::backpressure::{self, Offer};
 use super::early_drops::{EarlyDrops, stores_reports};
 use super::{is_stored_for, transit};
 use crate::actor::context::ServerContext;
 use crate::actor::flow::receiver_window::Wait;
 use crate::actor::memory::charge::{Cost, Lack};
-use crate::actor::memory::messages::{self, Entries, Owner};
+use crate::actor::memory::messages;
 use crate::actor::memory::state::Need;
 use crate::actor::memory::state::disk_budget::{Retention, StoredCharge};
 use crate::actor::memory::state::transit::Permit;
@@ -25,8 +27,10 @@ use crate::cluster::Cluster;
 use crate::config::MemoryMark;
 use crate::mqtt::packet::PacketId;
 use crate::mqtt::{Message, QoS, ReasonCode};
-use crate::replica::{ShardId, State, consumer};
+use crate::replica::footprint::ENTRY_BYTES;
+use crate::replica::{State, consumer};
 use crate::routing::Matches;
+use crate::session::QuotaCause;
 use crate::signal::shortage::Shortage;
 
 /// How a message is published.
@@ -42,8 +46,20 @@ pub(crate) struct Request<'a> {
 
 pub(crate) enum Admission<'a> {
     Accept(Reservations<'a>),
+    /// For a slow receiver, or for earlier broadcasts or uploads.
     Wait(Wait),
+    WaitForRoom(RoomWait),
     Refuse(AdmissionRefusal),
+}
+
+/// A wait for a full stored queue, or in place of a refusal at another limit on queues.
+pub(crate) struct RoomWait {
+    pub(crate) wait: Wait,
+    /// The queue's subscriber acknowledges, so the wait ends soon.
+    pub(crate) is_paced: bool,
+    pub(crate) cause: QuotaCause,
+    /// The name of the full queue, unless it may belong to another tenant than the publisher.
+    pub(crate) queue: Option<ByteString>,
 }
 
 /// What an accepted message holds until it is stored. Only `admit` creates it.
@@ -154,7 +170,7 @@ enum Storage {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum AdmissionRefusal {
     StoredBytes,
-    /// A queue with the strategy `reject` is full.
+    /// An unlimited queue, or one with the strategy `reject`, is full.
     QueueFull,
     DiskReserve,
     RetainedLimit,
@@ -167,8 +183,15 @@ pub(crate) enum AdmissionRefusal {
 }
 
 impl AdmissionRefusal {
-    pub(crate) fn is_for_memory(self) -> bool {
-        self.shortage() == Some(Shortage::Memory)
+    /// What the publisher is told.
+    pub(crate) fn cause(self) -> Option<QuotaCause> {
+        match self {
+            Self::StoredBytes => Some(QuotaCause::StoredBytes),
+            Self::QueueFull => Some(QuotaCause::FullQueue),
+            Self::DiskReserve => Some(QuotaCause::Disk),
+            Self::QueueMemory | Self::RetainedMemory => Some(QuotaCause::Memory),
+            Self::RetainedLimit | Self::NoCluster => None,
+        }
     }
 
     fn shortage(self) -> Option<Shortage> {
@@ -198,6 +221,16 @@ pub(crate) fn admit<'a>(
     let Some(cluster) = node.cluster() else {
         return Admission::Refuse(AdmissionRefusal::NoCluster);
     };
+    let shortfall = Shortfall::of(node, message, matches);
+    if let Some(shortfall) = &shortfall
+        && let Some(limit) = shortfall.refusal(message, matches, request)
+    {
+        if is_resend(node, cluster, request) {
+            return Admission::Accept(Reservations::empty(cluster, Outcome::Resend));
+        }
+        let full = shortfall.full.first().copied();
+        return wait_or_refuse(node, message, matches, request, (limit, full));
+    }
     let mut permit = match transit::permit(node, message, matches, request) {
         Ok(permit) => permit,
         Err(wait) => return Admission::Wait(wait),
@@ -210,15 +243,19 @@ pub(crate) fn admit<'a>(
         Some(Ok(early_drops)) => early_drops,
         None => EarlyDrops::default(),
     };
+    // The shards that consume an outbox find the receivers themselves.
     if request.exchange.is_none() {
         early_drops.add_full_offline(node, cluster, message, matches);
+        if let Some(it) = shortfall {
+            let has_stored_reports = stores_reports((node, cluster), message, it.dropping.len());
+            early_drops.add_without_room(it.full, (it.dropping, it.shortage), has_stored_reports);
+        }
     }
     let is_overrun = permit.as_ref().is_some_and(|permit| permit.is_overrun);
     let reserved = if is_overrun && node.resources().memory_mark != MemoryMark::Off {
-        node.metrics.memory.refusals_total.inc();
         Err(AdmissionRefusal::QueueMemory)
     } else {
-        reserve(node, cluster, message, matches, request, &mut early_drops)
+        reserve(node, cluster, message, matches, request, &early_drops)
     };
     let mut admission = match reserved {
         Ok(reservations) => Admission::Accept(Reservations {
@@ -234,17 +271,21 @@ pub(crate) fn admit<'a>(
                     accept_without_retention(node, cluster, message, matches, request, early_drops);
                 // A limit on queues may still refuse it, and its publisher then repeats it.
                 if matches!(admission, Admission::Accept(_)) {
+                    count_refusal(node, limit);
                     limits::raise_not_retained(node, message, limit.shortage());
                 }
                 admission
             }
             Some(Storage::Queues) => accept_without_queues(node, cluster, message, matches, limit),
-            None => refuse(node, message, matches, request, limit),
+            None => wait_or_refuse(node, message, matches, request, (limit, None)),
         },
     };
     if let Admission::Accept(reserved) = &mut admission {
         if matches!(reserved.outcome, Outcome::AcceptWithout(_)) && is_retained(message) {
             reserved.retained = Some(node.retaining.reserve(0, 0));
+        }
+        if reserved.early_drops.refuses_publisher() {
+            count_refusal(node, AdmissionRefusal::QueueFull);
         }
         if reserved.early_drops.has_stored_reports()
             && let Some(permit) = &mut permit
@@ -300,13 +341,13 @@ fn accept_without_retention<'a>(
     message: &Arc<Message>,
     matches: &Matches,
     request: Request<'_>,
-    mut early_drops: EarlyDrops,
+    early_drops: EarlyDrops,
 ) -> Admission<'a> {
     let message = &Arc::new(Message {
         retain: false,
         ..Message::clone(message)
     });
-    match reserve(node, cluster, message, matches, request, &mut early_drops) {
+    match reserve(node, cluster, message, matches, request, &early_drops) {
         Ok(reserved) => Admission::Accept(Reservations {
             outcome: Outcome::AcceptWithout(Storage::Retention),
             early_drops,
@@ -315,7 +356,7 @@ fn accept_without_retention<'a>(
         Err(limit) if storage_to_omit(limit, message, request) == Some(Storage::Queues) => {
             accept_without_queues(node, cluster, message, matches, limit)
         }
-        Err(limit) => refuse(node, message, matches, request, limit),
+        Err(limit) => wait_or_refuse(node, message, matches, request, (limit, None)),
     }
 }
 
@@ -339,13 +380,20 @@ fn accept_without_queues<'a>(
     ))
 }
 
-fn refuse(
+/// `full` is the receiver whose queue has outgrown the room, if that is the cause.
+fn wait_or_refuse(
     node: &ServerContext,
     message: &Arc<Message>,
     matches: &Matches,
     request: Request<'_>,
-    refusal: AdmissionRefusal,
+    (refusal, mut full): (AdmissionRefusal, Option<usize>),
 ) -> Admission<'static> {
+    if refusal == AdmissionRefusal::QueueFull && full.is_none() {
+        full = full_queues::rejecting(node, message, matches);
+    }
+    if let Some(wait) = full_queues::wait(node, (message, matches), request, (refusal, full)) {
+        return wait;
+    }
     count_refusal(node, refusal);
     // Such a publisher does not learn of the refusal, and does not send the message again.
     if message.qos == QoS::AtMostOnce && !request.can_reject {
@@ -356,17 +404,14 @@ fn refuse(
 }
 
 fn count_refusal(node: &ServerContext, refusal: AdmissionRefusal) {
-    if refusal == AdmissionRefusal::StoredBytes || refusal.shortage().is_some() {
-        node.limits.excess.note_refusal();
-    }
     match refusal {
         AdmissionRefusal::StoredBytes => node.metrics.vitals.stored_limit_refusals_total.inc(),
         AdmissionRefusal::QueueFull => node.metrics.vitals.queue_full_refusals_total.inc(),
         AdmissionRefusal::DiskReserve => node.metrics.disk.refused_messages_total.inc(),
-        AdmissionRefusal::RetainedLimit
-        | AdmissionRefusal::QueueMemory
-        | AdmissionRefusal::RetainedMemory
-        | AdmissionRefusal::NoCluster => {}
+        AdmissionRefusal::QueueMemory | AdmissionRefusal::RetainedMemory => {
+            node.metrics.memory.refusals_total.inc();
+        }
+        AdmissionRefusal::RetainedLimit | AdmissionRefusal::NoCluster => {}
     }
 }
 
@@ -382,27 +427,19 @@ fn report_not_queued(node: &ServerContext, message: &Arc<Message>, matches: &Mat
     }
 }
 
-/// Reserves what the message needs, or returns the first limit that it would exceed. If it
-/// succeeds, it adds the abandoned queues that have no memory for the message to `early_drops`.
+/// Reserves what the message needs, or returns the first limit that it would exceed.
 fn reserve<'a>(
     node: &ServerContext,
     cluster: &'a Cluster,
     message: &Message,
     matches: &Matches,
     request: Request<'_>,
-    early_drops: &mut EarlyDrops,
+    early_drops: &EarlyDrops,
 ) -> Result<Reservations<'a>, AdmissionRefusal> {
-    let sessions = (0..)
-        .zip(&matches.clients)
-        .filter(|(index, found)| is_stored_for(message, found) && !early_drops.has(*index))
-        .map(|(index, found)| (index, &found.route));
-    let groups = (matches.clients.len()..)
-        .zip(&matches.groups)
-        .filter(|(index, found)| {
-            message.qos.min(found.qos) != QoS::AtMostOnce && !early_drops.has(*index)
-        })
-        .map(|(index, found)| (index, &found.group));
-    let queues = (sessions.clone().count() + groups.clone().count()) as u64;
+    let queues = full_queues::stored_queues(message, matches);
+    // A stored report takes the place of an entry in the command and on disk.
+    let queues = queues.filter(|index| !early_drops.has(*index)).count();
+    let queues = (queues + early_drops.stored_reports()) as u64;
     // An add-on message has no publisher to refuse, and is never retained.
     let is_from_client = message.publisher().is_some();
     let is_retained = message.retain && is_from_client;
@@ -415,20 +452,12 @@ fn reserve<'a>(
     // The shard normally rejects a message after the other receivers got it. But a message in an
     // outbox is acknowledged by then, and a publisher that is disconnected would repeat it for the
     // others.
-    if is_from_client && node.resources().reject_when_full && (via_outbox || !request.can_reject) {
-        let holds =
-            |shard, is_full: &dyn Fn(&State) -> bool| cluster.read(shard, is_full) == Some(true);
-        if sessions.clone().any(|(_, route)| {
-            holds(ShardId(route.shard), &|state| {
-                state.would_reject(&route.client, message)
-            })
-        }) || groups.clone().any(|(_, group)| {
-            holds(node.shard_of_group(group), &|state| {
-                state.group_would_reject(group, message)
-            })
-        }) {
-            return Err(AdmissionRefusal::QueueFull);
-        }
+    if is_from_client
+        && node.resources().reject_when_full
+        && (via_outbox || !request.can_reject)
+        && full_queues::rejecting(node, message, matches).is_some()
+    {
+        return Err(AdmissionRefusal::QueueFull);
     }
     // Deleting a retained message frees space, so it may use the disk reserve.
     let is_stored = if is_retained {
@@ -436,8 +465,6 @@ fn reserve<'a>(
     } else {
         queues > 0
     };
-    let mut without_memory = Vec::new();
-    let mut has_stored_reports = false;
     if queues > 0 || via_outbox || is_stored {
         let tenant = if node.has_tenants() && (is_stored || is_full) {
             match stored_share::reserve(node, cluster, message, matches, queues)? {
@@ -455,37 +482,19 @@ fn reserve<'a>(
         let deletes = is_retained
             && message.payload.is_empty()
             && messages::retained_price(node, cluster, &message.topic).is_some();
-        let mut entries = None;
-        if (queues > 0 || via_outbox) && !deletes {
-            let owners = sessions
-                .map(|(index, route)| (index, Owner::Session(&route.client)))
-                .chain(groups.map(|(index, group)| (index, Owner::Group(group))));
-            // The shards that consume an outbox find the receivers themselves.
-            let receivers =
-                usize::from(!via_outbox) * (matches.clients.len() + matches.groups.len());
-            let message_bytes = bytes as u64 * commands(queues);
-            let plan = Entries::plan((node, cluster), message_bytes, (queues, owners), receivers);
-            entries = Some((plan.need, plan.bytes()));
-            without_memory = plan.without_memory;
-        }
-        if is_from_client && node.resources().reject_when_full && !without_memory.is_empty() {
-            node.metrics.memory.refusals_total.inc();
-            return Err(AdmissionRefusal::QueueMemory);
-        }
+        let entries = ((queues > 0 || via_outbox) && !deletes)
+            .then_some((Need::Work, ENTRY_BYTES * (queues + 1)));
         let retention = if is_stored {
             Retention::Stored
         } else {
             Retention::Transient
         };
-        has_stored_reports = stores_reports((node, cluster), message, without_memory.len());
-        // A stored report takes the place of an entry in the command and on disk.
-        let queues = queues - u64::from(!has_stored_reports) * without_memory.len() as u64;
         let retained =
             is_retained.then(|| messages::retained_item(node, cluster, message, Need::New));
         let cost = Cost::message(bytes, commands(queues), retention)
             .with_item(retained.flatten())
             .with_entries(queues, entries);
-        let mut charge = node.charge(cost).map_err(|lack| match lack {
+        let mut charge = node.try_charge(cost).map_err(|lack| match lack {
             Lack::Disk => AdmissionRefusal::DiskReserve,
             Lack::ItemMemory => AdmissionRefusal::RetainedMemory,
             // A publisher that cannot be told of the limit may still reach its clean subscribers.
@@ -501,7 +510,6 @@ fn reserve<'a>(
         };
         reservations.retained = Some(reserved);
     }
-    early_drops.add_without_memory(without_memory, has_stored_reports);
     Ok(reservations)
 }
 

@@ -1,5 +1,6 @@
 //! Makes a publisher wait before a QoS 1 or 2 message is routed, while a connected receiver that
-//! makes progress has no room for it. `troupemq_core::backpressure` has the rules.
+//! makes progress has no room for it. `troupemq_core::backpressure` has the rules. An unlimited
+//! stored queue takes no part, unless `backpressure` is `always`.
 //!
 //! Most messages cost one counter per receiver. Once half of a receiver's window is used, a task
 //! reads its queue, and keeps doing so while the queue is filling.
@@ -221,7 +222,8 @@ fn emptiest(node: &ServerContext, matches: &Matches) -> Vec<Other> {
         let has_room = || {
             receiver.is_connected(node)
                 || (receiver.queues_offline(qos)
-                    && probe::stored(node, &receiver).is_none_or(|reading| reading.fill < FULL))
+                    && (receiver.is_unlimited(node)
+                        || probe::stored(node, &receiver).is_none_or(|it| it.fill < FULL)))
         };
         let route = if let Watched::Client(route) = &receiver {
             Some(Arc::clone(route))
@@ -264,7 +266,7 @@ fn unit(node: &ServerContext) -> u32 {
 fn watch(node: &Arc<ServerContext>, receiver: Watched, weight: u32) -> bool {
     let windows = &node.limits.windows;
     let usage = receiver.usage();
-    if !receiver.is_connected(node) {
+    if !receiver.paces_publishers(node) {
         windows.relax(usage, usage.used());
         return false;
     }

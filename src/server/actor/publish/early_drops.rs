@@ -34,11 +34,18 @@ const SIGNALS_MAX: usize = 256;
 pub(crate) struct EarlyDrops {
     /// Ascending indexes among the message's clients and then its groups.
     receivers: SmallVec<usize, 2>,
-    /// Those of them that are abandoned, and have no memory for the message.
-    without_memory: Box<[usize]>,
+    left_out: Option<Box<LeftOut>>,
+    at_ms: u64,
+}
+
+/// The receivers among the early drops whose stored queues have no room.
+struct LeftOut {
+    /// The publisher is refused for these, so they lose nothing that is acknowledged.
+    refusing: Vec<usize>,
+    dropping: Vec<usize>,
+    shortage: Shortage,
     /// Their shards report those drops, instead of this node.
     has_stored_reports: bool,
-    at_ms: u64,
 }
 
 impl EarlyDrops {
@@ -98,20 +105,41 @@ impl EarlyDrops {
         self.receivers.dedup();
     }
 
-    /// `indexes` ascend, and none is among the drops yet.
-    pub(super) fn add_without_memory(&mut self, indexes: Vec<usize>, has_stored_reports: bool) {
-        if indexes.is_empty() {
+    /// Adds the stored queues that have no room. Both lists ascend.
+    pub(super) fn add_without_room(
+        &mut self,
+        refusing: Vec<usize>,
+        (dropping, shortage): (Vec<usize>, Shortage),
+        has_stored_reports: bool,
+    ) {
+        if refusing.is_empty() && dropping.is_empty() {
             return;
         }
-        self.receivers.extend(&indexes);
+        self.receivers.extend(refusing.iter().chain(&dropping));
         self.receivers.sort();
-        self.without_memory = indexes.into();
-        self.has_stored_reports = has_stored_reports;
+        self.receivers.dedup();
+        self.left_out = Some(Box::new(LeftOut {
+            refusing,
+            dropping,
+            shortage,
+            has_stored_reports,
+        }));
         self.at_ms = clock::wall_ms();
     }
 
+    /// Whether the publisher is refused, although the other receivers get the message.
+    pub(crate) fn refuses_publisher(&self) -> bool {
+        (self.left_out.as_ref()).is_some_and(|it| !it.refusing.is_empty())
+    }
+
     pub(super) fn has_stored_reports(&self) -> bool {
-        self.has_stored_reports
+        self.stored_reports() > 0
+    }
+
+    /// The number of drops that the shards report.
+    pub(super) fn stored_reports(&self) -> usize {
+        let reported = self.left_out.as_ref().filter(|it| it.has_stored_reports);
+        reported.map_or(0, |it| it.dropping.len())
     }
 
     /// Adds the drops that the shards report to a plan that has all other receivers.
@@ -122,11 +150,11 @@ impl EarlyDrops {
         matches: &Matches,
         plan: &mut Plan,
     ) {
-        if !self.has_stored_reports {
+        let Some(left_out) = self.left_out.as_ref().filter(|it| it.has_stored_reports) else {
             return;
-        }
+        };
         let mut dropping = Plan::default();
-        for index in self.without_memory.iter().copied() {
+        for index in left_out.dropping.iter().copied() {
             if let Some(found) = matches.clients.get(index) {
                 dropping.add_client(node, message, found);
             } else if let Some(found) = matches.groups.get(index - matches.clients.len()) {
@@ -134,7 +162,7 @@ impl EarlyDrops {
             }
         }
         for (shard, targets) in dropping.shards {
-            plan.add_without_memory(shard, targets.queued);
+            plan.add_without_room(shard, left_out.shortage, targets.queued);
         }
     }
 
@@ -146,7 +174,7 @@ impl EarlyDrops {
     #[inline]
     pub(super) fn only_client<'a>(&self, matches: &'a Matches) -> Option<&'a ClientMatch> {
         if matches.clients.len() + matches.groups.len() != self.receivers.len() + 1
-            || self.has_stored_reports
+            || self.has_stored_reports()
         {
             return None;
         }
@@ -198,14 +226,22 @@ impl EarlyDrops {
                 message.qos,
             )),
         };
-        let is_full = |index: &&usize| self.without_memory.binary_search(index).is_err();
+        let is_full = |index: &&usize| {
+            self.left_out.as_ref().is_none_or(|it| {
+                it.dropping.binary_search(index).is_err()
+                    && it.refusing.binary_search(index).is_err()
+            })
+        };
         let full = self.receivers.iter().filter(is_full).filter_map(missed);
         let count = self.report_all(node, message, None, full);
         let early_drops_total = &node.metrics.vitals.backpressure_early_drops_total;
         early_drops_total.inc_by(count);
-        if !self.without_memory.is_empty() && !self.has_stored_reports {
-            let abandoned = self.without_memory.iter().filter_map(missed);
-            self.report_all(node, message, Some(Shortage::Memory), abandoned);
+        if let Some(left_out) = &self.left_out
+            && !left_out.has_stored_reports
+            && !left_out.dropping.is_empty()
+        {
+            let dropping = left_out.dropping.iter().filter_map(missed);
+            self.report_all(node, message, Some(left_out.shortage), dropping);
         }
     }
 
@@ -274,11 +310,12 @@ impl ServerContext {
 
     /// Whether a peer that has missed a session's connect may take its queue to be full.
     pub(crate) fn may_seem_full(&self, shard: ShardId, client: &str) -> bool {
+        let lacks_memory = self.may_seem_without_memory();
         let is_nearly_full = |state: &State| {
             let session = state.stored_session(client);
             session.is_some_and(|session| {
-                session.queue.is_nearly_full(&session.queue_head)
-                    || self.may_seem_too_long(session.queue.entries.len())
+                !state.is_session_unlimited(client)
+                    && (lacks_memory || session.queue.is_nearly_full(&session.queue_head))
             })
         };
         self.cluster()
@@ -286,7 +323,7 @@ impl ServerContext {
     }
 }
 
-/// Whether the shards report that this many queues drop a message for lack of memory. A drop whose
+/// Whether the shards report that this many queues drop a message for lack of room. A drop whose
 /// report has no subscriber is only counted, which needs no command.
 pub(super) fn stores_reports(
     (node, cluster): (&ServerContext, &Cluster),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::{connection_of, delivery};
 use crate::actor::context::ServerContext;
 use crate::actor::mailbox::clock;
-use crate::actor::mailbox::messages::{HubMailbox, LocalTarget};
+use crate::actor::mailbox::messages::{HubItem, HubMailbox, LocalTarget};
 use crate::mqtt::{Message, QoS, SubscriptionIds};
 use crate::routing::Matches;
 use crate::signal::shortage::Shortage;
@@ -28,7 +28,14 @@ pub(super) fn post(
     let bytes_max = node.resources().hub_inboxes_bytes() / node.hubs().len().max(1);
     match hub.packer.pack(targets, bytes_max) {
         Some(packed) => hub.post_packed(Arc::clone(message), packed),
-        None => report_dropped(node, message, matches, targets),
+        None => {
+            report_dropped(node, message, matches, targets);
+            let missed = targets.iter().filter(|it| it.qos != QoS::AtMostOnce);
+            let connections: Vec<u64> = missed.map(|it| it.connection).collect();
+            if node.resources().has_unlimited_queues && !connections.is_empty() {
+                hub.post(HubItem::Overflowed { connections });
+            }
+        }
     }
 }
 

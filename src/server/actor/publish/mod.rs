@@ -117,7 +117,7 @@ fn without_waiting(
             Published::Stored(Box::pin(std::future::ready(Err(SubmitError::Unavailable))))
         }
         Admission::Refuse(refusal) => Published::Done(refusal.code()),
-        Admission::Wait(_) => unreachable!("only a request with an offer waits"),
+        Admission::Wait(_) | Admission::WaitForRoom(_) => unreachable!("only a request with an offer waits"),
     }
 }
 
@@ -513,14 +513,14 @@ impl Plan {
         }
     }
 
-    /// Makes a shard report that these receivers have no memory for the message.
-    fn add_without_memory(&mut self, shard: ShardId, dropped: Vec<Target>) {
+    /// Makes a shard report that these receivers have no room for the message.
+    fn add_without_room(&mut self, shard: ShardId, shortage: Shortage, dropped: Vec<Target>) {
         let known = self.shards.iter().position(|(s, _)| *s == shard);
         let at = known.unwrap_or_else(|| {
             self.shards.push((shard, Targets::default()));
             self.shards.len() - 1
         });
-        self.shards[at].1.set_dropped(Shortage::Memory, dropped);
+        self.shards[at].1.set_dropped(shortage, dropped);
     }
 }
 

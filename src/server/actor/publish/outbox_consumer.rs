@@ -25,7 +25,6 @@ use crate::actor::mailbox::clock;
 use crate::actor::mailbox::critical::Critical;
 use crate::actor::mailbox::inbox::{Inbox, InboxHandler, Mailbox, watch_inbox};
 use crate::actor::mailbox::messages::{ConsumerItem, ConsumerMailbox};
-use crate::actor::memory::messages;
 use crate::actor::publish;
 use crate::actor::publish::early_drops::stores_reports;
 use crate::actor::retained::state::reservations::Reserved;
@@ -542,10 +541,15 @@ impl OutboxConsumer {
         // A client's QoS 2 message was admitted when it arrived.
         let is_admitted = !event.is_will() && message.publisher().is_some();
         let context = (&*self.node, cluster);
-        let dropping = messages::take_targets_without_memory(context, is_admitted, &mut targets);
+        let receivers = matches.clients.len() + matches.groups.len();
+        let (shortage, dropping) = self.node.take_targets_without_space(
+            (&message.topic, is_admitted),
+            receivers,
+            &mut targets,
+        );
         let mut targets = Targets::from(targets);
         if stores_reports(context, &message, dropping.len()) {
-            targets.set_dropped(Shortage::Memory, dropping);
+            targets.set_dropped(shortage, dropping);
         } else if !dropping.is_empty() {
             not_queued.extend(dropping.into_iter().map(|target| {
                 let (receiver, qos) = receiver_of(target, &message);
@@ -554,7 +558,7 @@ impl OutboxConsumer {
                     qos,
                     receiver: crate::replica::consumer::reported(receiver),
                     reason: DropReason::ClientMessageQueueFull,
-                    cause: Some(DropCause::Shortage(Shortage::Memory)),
+                    cause: Some(DropCause::Shortage(shortage)),
                     at_ms: now_ms,
                     rendered: RenderedOnce::default(),
                 }

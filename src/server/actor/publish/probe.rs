@@ -16,6 +16,7 @@ use crate::actor::flow::receiver_window::{ReceiverWindows, Usage};
 use crate::actor::flow::send_ahead;
 use crate::actor::mailbox::messages::HubItem;
 use crate::cluster::{Cluster, PeerMessage, QueueReading};
+use crate::config::Backpressure;
 use crate::mqtt::{GroupId, QoS};
 use crate::replica::session::{Held, Queue, QueueHead};
 use crate::replica::{
@@ -69,7 +70,7 @@ impl Watched {
         }
     }
 
-    fn owner(&self) -> QueueOwner {
+    pub(crate) fn owner(&self) -> QueueOwner {
         match self {
             Self::Client(route) => QueueOwner::Session(route.client.clone()),
             Self::Group(group, _) => QueueOwner::Group(group.clone()),
@@ -91,6 +92,18 @@ impl Watched {
                 .connected_members(group)
                 .is_some_and(|connected| !connected.all().is_empty()),
         }
+    }
+
+    /// Whether the receiver has a stored queue without a limit.
+    pub(crate) fn is_unlimited(&self, node: &ServerContext) -> bool {
+        let read = |shard| node.read(shard, |state| state.is_unlimited(&self.owner()));
+        self.shard(node).and_then(read) == Some(true)
+    }
+
+    /// Whether publishers keep to the receiver's pace before its queue is full.
+    pub(crate) fn paces_publishers(&self, node: &ServerContext) -> bool {
+        self.is_connected(node)
+            && (node.resources().backpressure == Backpressure::Always || !self.is_unlimited(node))
     }
 
     /// A group has the default state.
@@ -118,7 +131,7 @@ impl Watched {
 
 pub(crate) enum Probed {
     Reading(QueueReading),
-    /// The receiver is not connected, or its node cannot report on it.
+    /// The receiver no longer paces its publishers, or its node cannot report on it.
     Gone,
     /// The shard or the peer did not answer.
     Failed,
@@ -132,7 +145,7 @@ pub(crate) async fn read(
     plan: Plan,
     via_outbox: bool,
 ) -> Probed {
-    let Some(cluster) = node.cluster().filter(|_| receiver.is_connected(node)) else {
+    let Some(cluster) = node.cluster().filter(|_| receiver.paces_publishers(node)) else {
         return Probed::Gone;
     };
     let shard = receiver.shard(node);
@@ -255,6 +268,9 @@ pub(crate) fn stored_for_silent(node: &ServerContext, receiver: &Watched) -> Opt
 fn read_stored(node: &ServerContext, receiver: &Watched, is_silent: bool) -> Option<QueueReading> {
     let bytes_max = node.resources().queue_max_bytes;
     let owner = receiver.owner();
+    // A queue beyond its limit drops once it has outgrown the room, so its publishers wait before.
+    let room_bytes = node.room_bytes().unwrap_or(u64::MAX);
+    let is_scarce = |bytes: u64| bytes > room_bytes / 2;
     let reading =
         |state: &State, queue: &Queue, head: &QueueHead, held: Held, uncounted, position| {
             let messages = u32::try_from(queue.entries.len())
@@ -272,7 +288,7 @@ fn read_stored(node: &ServerContext, receiver: &Watched, is_silent: bool) -> Opt
             // Publishers do not wait for a queue that takes the message anyway, if its subscriber
             // hangs or works off a backlog. Its monitor stays, and notices when that ends.
             if grace.is_some_and(|it| it.can_grow && (it.is_recovering || is_silent))
-                && !node.limits.excess.is_scarce()
+                && !is_scarce(queue.bytes())
             {
                 fill = fill.min(node.limits.windows.window().monitored());
             }
@@ -344,13 +360,13 @@ pub(crate) fn discards_beyond(node: &ServerContext, receiver: &Watched) -> Optio
             Watched::Client(route) => &state.stored_session(&route.client)?.queue_head,
             Watched::Group(group, _) => &state.group(group)?.queue_head,
         };
-        state
-            .grace(&receiver.owner())
-            .is_none()
+        let owner = receiver.owner();
+        (state.grace(&owner).is_none() && !state.is_unlimited(&owner))
             .then_some((head.limit, head.discard_oldest))
     };
     let (limit, discards_oldest) = match receiver.shard(node) {
         Some(shard) => node.read(shard, head)??,
+        None if node.resources().has_unlimited_queues => return None,
         None => (
             node.settings.queue.max_queue_size,
             node.settings.queue.discard_oldest,

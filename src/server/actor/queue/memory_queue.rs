@@ -122,6 +122,10 @@ impl MemoryQueue {
         limits.qos0_bytes_max = limits
             .qos0_bytes_max
             .saturating_add(local.node().memory().buffers.displaced_bytes());
+        if local.node().resources().has_unlimited_queues {
+            limits.max_queue_size = u32::MAX;
+            return limits;
+        }
         let counted = u32::try_from(self.queue.counted_len())
             .unwrap_or(u32::MAX)
             .saturating_add(in_flight);
@@ -387,11 +391,14 @@ impl MemoryQueue {
             0
         };
         let percent = |used: usize, max: usize| used.saturating_mul(100) / max.max(1);
+        let of_count = if node.resources().has_unlimited_queues {
+            0
+        } else {
+            let messages = self.queue.counted_len() + in_flight;
+            percent(messages, limits.max_queue_size as usize)
+        };
         let percent = (self.percent_of_bytes(local))
-            .max(percent(
-                self.queue.counted_len() + in_flight,
-                limits.max_queue_size as usize,
-            ))
+            .max(of_count)
             .max(percent(self.queue.qos0_bytes(), limits.qos0_bytes_max))
             .min(100);
         let behind = self.behind.get_mut();

@@ -544,6 +544,10 @@ impl Hub {
                     mailbox.post(ClientItem::Banned { reason });
                 }
             }
+            HubItem::Overflowed { connections } => connections
+                .into_iter()
+                .filter_map(|connection| self.local.mailbox(connection))
+                .for_each(|mailbox| mailbox.post(ClientItem::Overflowed)),
             HubItem::CloseAll {
                 reason_code,
                 tell_shard,

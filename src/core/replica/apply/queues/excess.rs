@@ -174,7 +174,7 @@ impl State {
         };
         let has_periods = self.rules.has(since::GRACE_PERIODS);
         let entries = if has_periods {
-            self.expired_excess(owner, scope.now_ms)
+            self.expired_excess(owner)
         } else {
             excess.held.entries
         };

@@ -27,8 +27,9 @@ fn with_absence(discard_oldest: bool) -> Bench {
 }
 
 fn set_shortage(bench: &mut Bench, shortage: Option<Shortage>) {
-    bench.run(bench.state.shortage_command(shortage).unwrap());
-    assert_eq!(bench.state.shortage_command(shortage), None);
+    bench.run(Command::SetShortage(shortage));
+    let clear = shortage.map(|_| Command::SetShortage(None));
+    assert_eq!(bench.state.clear_shortage_command(), clear);
 }
 
 fn causes(events: &[Event]) -> Vec<Option<Shortage>> {
@@ -44,13 +45,14 @@ fn causes(events: &[Event]) -> Vec<Option<Shortage>> {
     events.iter().filter_map(cause).collect()
 }
 
-/// Removes all expired excess, and returns the number of reports.
+/// Removes all expired excess as release 0.6.0 does, and returns the number of reports.
 fn make_room(bench: &mut Bench) -> usize {
     let mut reports = 0;
-    while bench.state.has_expired_excess(0) {
-        for command in bench.state.drop_excess_commands(0) {
-            let causes = causes(&bench.run(command).1);
-            assert!(!causes.is_empty());
+    for owner in Vec::from_iter(bench.state.excesses.owners().cloned()) {
+        let command = Command::DropExcess { owner };
+        while let causes = causes(&bench.run(command.clone()).1)
+            && !causes.is_empty()
+        {
             assert!(causes.iter().all(|it| *it == Some(Shortage::GraceEnded)));
             reports += causes.len();
         }
@@ -176,21 +178,12 @@ fn a_queue_without_room_announces_no_end_because_it_drops_already() {
 }
 
 #[test]
-fn a_period_ends_in_an_idle_shard() {
-    let mut bench = with_absence(false);
-    send(&mut bench, &session("a"), 30, false);
-    let last_ms = bench.state.head.last_at_ms;
-    assert!(!bench.state.has_expired_excess(last_ms + 29_000));
-    assert_eq!(bench.state.drop_excess_commands(last_ms + 30_000).len(), 1);
-}
-
-#[test]
 fn a_return_overtakes_the_removal_and_reject_keeps_everything() {
     for reject in [false, true] {
         let mut bench = with_absence(false);
         send(&mut bench, &session("a"), 90, false);
         bench.pass(30_000);
-        assert!(bench.state.has_expired_excess(0));
+        assert_eq!(bench.state.expired_excess(&session("a")), 80);
         if reject {
             bench.run(Command::SetLimits(StoredLimits {
                 queue_bytes_max: u64::MAX,
@@ -199,7 +192,6 @@ fn a_return_overtakes_the_removal_and_reject_keeps_everything() {
         } else {
             bench.connect(connect("a", ON));
         }
-        assert!(!bench.state.has_expired_excess(0));
         let owner = session("a");
         bench.run(Command::DropExcess { owner });
         assert_eq!(bench.queued_seqs("a").len(), 90);
@@ -282,7 +274,6 @@ fn excess_of_cluster_version_9_keeps_the_rest_of_its_period() {
     let mut bench = with_rules(since::QUEUE_EXCESS, 30);
     bench.run(disconnect("a", ON, false));
     send(&mut bench, &session("a"), 30, false);
-    assert_eq!(bench.state.shortage_command(Some(Shortage::Disk)), None);
     bench.pass(29_000);
     let (version, grace_s) = (since::GRACE_PERIODS, 30);
     bench.run(Command::Configure { version, grace_s });

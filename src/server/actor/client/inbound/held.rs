@@ -1,7 +1,8 @@
 //! Holds a client's messages while their receivers have no room. They are not acknowledged
 //! meanwhile, so a client with a bounded window stops sending. Reading continues up to
 //! `STORING_BYTES_MAX`, so that the client can ping, acknowledge its own deliveries and publish to
-//! other receivers.
+//! other receivers. Messages that wait for room in the stored queues have a budget of their own
+//! (`buffers::waiting`), and do not stop reading.
 //!
 //! Messages wait in one backlog per receiver. Those of one topic are always in the same backlog,
 //! which keeps their order. So are those for one shared subscription with `hash_clientid`, whose
@@ -21,13 +22,15 @@ use bytestring::ByteString;
 use tokio::sync::oneshot;
 
 use crate::actor::client::Client;
-use crate::actor::flow::receiver_window::{Delayed, ReceiverKey, Turn, Wait};
+use crate::actor::flow::receiver_window::{Delayed, ReceiverKey, Turn};
 use crate::actor::memory::buffers::byte_budget::BufferCharge;
 use crate::actor::memory::buffers::storing::OVERHEAD_BYTES;
+use crate::actor::memory::buffers::waiting::{Holder, WaitingCharge};
 use crate::actor::publish::backpressure;
 use crate::mqtt::{GroupId, Message, QoS};
 use crate::routing::affinity::Affinity;
 
+use super::route::Blocked;
 use super::{PublishRequest, STORING_BYTES_MAX};
 
 /// From half of the node's budget, a client is read only while at most this much of its input waits.
@@ -49,6 +52,8 @@ pub(super) struct Held {
     /// The backlog of each group in `HeldTopic::groups`, and the number of its topics.
     groups: AHashMap<GroupId, (ReceiverKey, usize)>,
     bytes: usize,
+    /// Has the part of `bytes` that waits for room.
+    holder: Option<Arc<Holder>>,
     /// Set from a takeover flush on, in monotonic ms. None of the messages is routed meanwhile.
     paused_since_ms: Option<u64>,
 }
@@ -56,9 +61,11 @@ pub(super) struct Held {
 #[derive(Debug)]
 struct Backlog {
     receiver: ReceiverKey,
-    /// With their sizes. Each counts against the memory budget for messages that are not stored
-    /// yet.
-    messages: VecDeque<(PublishRequest, usize, Option<BufferCharge>)>,
+    /// With their sizes.
+    messages: VecDeque<(PublishRequest, usize, Charge)>,
+    /// One of its messages has waited for room. It stays set, because the budget for messages that
+    /// are not stored yet could not take them all.
+    is_for_room: bool,
     turn: Turn,
     /// `Wait::place`, until a message has been routed in that turn.
     place: Option<u64>,
@@ -66,6 +73,9 @@ struct Backlog {
     len: Arc<AtomicUsize>,
     since_ms: u64,
 }
+
+/// A held message counts against one of two budgets.
+type Charge = (Option<BufferCharge>, Option<WaitingCharge>);
 
 #[derive(Debug)]
 struct HeldTopic {
@@ -122,6 +132,7 @@ impl Held {
                 .filter(|backlog| **backlog == other.receiver)
                 .for_each(|backlog| *backlog = merged.receiver);
             merged.messages.extend(other.messages);
+            merged.is_for_room |= other.is_for_room;
         }
         Some(merged.receiver)
     }
@@ -229,14 +240,20 @@ impl Client {
     }
 
     /// Holds the first message of a topic.
-    fn hold(&self, held: &mut Held, request: PublishRequest, wait: Wait) {
+    fn hold(&self, held: &mut Held, request: PublishRequest, blocked: Blocked) {
+        let Blocked { wait, is_for_room } = blocked;
         let receiver = wait.receiver;
         let groups = self.ordered_groups(&request.message);
         let topic_bytes = held.add_topic(&request.message.topic, receiver, groups, wait.delayed);
-        if held.backlogs.iter().all(|it| it.receiver != receiver) {
+        if let Some(backlog) = held.backlogs.iter_mut().find(|it| it.receiver == receiver) {
+            if is_for_room {
+                self.charge_as_waiting(&mut held.holder, backlog);
+            }
+        } else {
             held.backlogs.push(Backlog {
                 receiver,
-                messages: VecDeque::new(),
+                messages: VecDeque::with_capacity(1),
+                is_for_room,
                 turn: wait.turn,
                 place: Some(wait.place),
                 len: wait.backlog_len,
@@ -265,12 +282,32 @@ impl Client {
         topic.messages += 1;
         held.bytes += bytes;
         topic.qos0 += usize::from(request.message.qos == QoS::AtMostOnce);
-        backlog.messages.push_back((
-            request,
-            bytes,
-            self.local.node().memory().storing.charge(content_bytes),
-        ));
+        let charge = if backlog.is_for_room {
+            self.waiting_charge(&mut held.holder, bytes)
+        } else {
+            (self.local.node().memory().storing.charge(content_bytes), None)
+        };
+        backlog.messages.push_back((request, bytes, charge));
         backlog.len.store(backlog.messages.len(), Ordering::Relaxed);
+    }
+
+    fn waiting_charge(&self, holder: &mut Option<Arc<Holder>>, bytes: usize) -> Charge {
+        let budget = &self.local.node().memory().waiting;
+        let holder = holder.get_or_insert_with(|| budget.add_holder(self.waker.clone()));
+        (None, Some(holder.charge(bytes)))
+    }
+
+    /// Moves a backlog to the budget for messages that wait for room.
+    fn charge_as_waiting(&self, holder: &mut Option<Arc<Holder>>, backlog: &mut Backlog) {
+        if !std::mem::replace(&mut backlog.is_for_room, true) {
+            for (_, bytes, charge) in &mut backlog.messages {
+                *charge = self.waiting_charge(holder, *bytes);
+            }
+        }
+    }
+
+    fn holder(&self) -> Option<&Holder> {
+        self.extras.get()?.inbound.held.as_ref()?.holder.as_deref()
     }
 
     /// Routes the held messages whose turn it is.
@@ -279,6 +316,9 @@ impl Client {
         ctx: &mut Context<Self>,
         cx: &mut TaskContext<'_>,
     ) {
+        if self.holder().is_some_and(Holder::must_close) {
+            self.close_as_largest_holder(ctx);
+        }
         // After a takeover, the messages would follow those of the next connection.
         while self.holds_messages()
             && !self.has_ended()
@@ -304,7 +344,7 @@ impl Client {
     /// other waiting publishers.
     fn take_turn(&mut self, held: &mut Held, index: usize, mut ahead: u32) {
         let mut backlog = held.backlogs.remove(index);
-        let (mut wait, topic) = loop {
+        let (blocked, topic) = loop {
             let Some((request, bytes, _)) = backlog.messages.front() else {
                 return;
             };
@@ -321,6 +361,7 @@ impl Client {
             backlog.place = None;
             ahead = ahead.saturating_sub(1);
         };
+        let mut wait = blocked.wait;
         if wait.receiver == backlog.receiver || self.now.mono_ms < backlog.since_ms + REGROUP_MS {
             if let Some(place) = backlog.place {
                 let windows = &self.local.node().limits.windows;
@@ -328,6 +369,9 @@ impl Client {
             }
             if let Some(topic) = topic {
                 topic.delayed = wait.delayed;
+            }
+            if blocked.is_for_room {
+                self.charge_as_waiting(&mut held.holder, &mut backlog);
             }
             wait.backlog_len
                 .store(backlog.messages.len(), Ordering::Relaxed);
@@ -390,7 +434,13 @@ impl Client {
             .extras
             .get()
             .and_then(|extras| extras.inbound.held.as_ref());
-        held.is_some_and(|held| self.exceeds_waiting_bytes(held.bytes) || self.is_busy_storing())
+        held.is_some_and(|held| {
+            let holder = held.holder.as_deref();
+            let for_room_bytes = holder.map_or(0, Holder::bytes);
+            self.exceeds_waiting_bytes(held.bytes.saturating_sub(for_room_bytes))
+                || self.is_busy_storing()
+                || holder.is_some_and(Holder::must_pause)
+        })
     }
 
     /// Whether a client is not read while this much of its input waits. Half of the node's budget

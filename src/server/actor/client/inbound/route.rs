@@ -7,11 +7,12 @@ use actix::Context;
 
 use crate::actor::client::Client;
 use crate::actor::client::deferred::{Deferred, submit_run};
+use crate::actor::findings::{Incident, Kind};
 use crate::actor::flow::receiver_window::{ReceiverKey, Wait};
 use crate::actor::mailbox::clock;
 use crate::actor::memory::buffers::byte_budget::BufferCharge;
 use crate::actor::order::retain_first::{self, Sender};
-use crate::actor::publish::admission::{Admission, AdmissionRefusal, Request, admit};
+use crate::actor::publish::admission::{Admission, AdmissionRefusal, Request, RoomWait, admit};
 use crate::actor::publish::backpressure::Offer;
 use crate::actor::publish::run::{Joining, Run};
 use crate::actor::publish::{self, Published, Routing, sparkplug};
@@ -20,7 +21,7 @@ use crate::cluster::SubmitError;
 use crate::mqtt::packet::PacketId;
 use crate::mqtt::{PublishRefusal, ReasonCode, SubscriptionIds};
 use crate::replica::{Command, State};
-use crate::session::Ticket;
+use crate::session::{QuotaCause, Ticket};
 use crate::signal::{DropReason, Receiver};
 
 use super::{COUNTED_BYTES_MAX, PublishRequest};
@@ -30,7 +31,16 @@ pub(in crate::actor::client) struct Storing {
     ticket: Ticket,
     /// Its share of `Inbound::storing_bytes`.
     bytes: usize,
+    /// A full queue is left out, so the publisher is refused once the others have the message.
+    is_refused: bool,
     _charge: Option<BufferCharge>,
+}
+
+/// What keeps a message from being routed.
+pub(super) struct Blocked {
+    pub(super) wait: Wait,
+    /// It waits for room, which may take days.
+    pub(super) is_for_room: bool,
 }
 
 impl Client {
@@ -62,7 +72,7 @@ impl Client {
         &mut self,
         request: &PublishRequest,
         position: Option<(bool, &[ReceiverKey])>,
-    ) -> Option<Wait> {
+    ) -> Option<Blocked> {
         let ticket = request.ticket;
         let message = &request.message;
         let Some(sequence) = self
@@ -108,7 +118,10 @@ impl Client {
             exchange,
             offer,
         };
-        let mut published = match (admit(node, message, &matches, terms), exchange) {
+        let admission = admit(node, message, &matches, terms);
+        let is_refused =
+            matches!(&admission, Admission::Accept(it) if it.early_drops.refuses_publisher());
+        let mut published = match (admission, exchange) {
             (Admission::Accept(reserved), _)
                 if retain_first::must_wait(
                     node,
@@ -136,7 +149,7 @@ impl Client {
                 let mut routing = Routing::new(node, message, &matches, reserved);
                 if !has_certificate && let Some(joining) = routing.join() {
                     drop(routing);
-                    self.join_run(joining, request);
+                    self.join_run(joining, request, is_refused);
                     return None;
                 }
                 if routing.waits() {
@@ -155,16 +168,26 @@ impl Client {
                     sequence,
                 )
             }
-            (Admission::Wait(wait), _) => return Some(wait),
+            (Admission::Wait(wait), _) => {
+                let is_for_room = false;
+                return Some(Blocked { wait, is_for_room });
+            }
+            (Admission::WaitForRoom(waiting), _) => {
+                self.note_wait(&waiting, position.is_some_and(|(has_turn, _)| has_turn));
+                return Some(Blocked {
+                    wait: waiting.wait,
+                    is_for_room: !waiting.is_paced,
+                });
+            }
             (Admission::Refuse(refusal @ AdmissionRefusal::RetainedLimit), _) => {
                 self.count_refusal(PublishRefusal::RetainedLimit);
-                self.machine.set_memory_full(false);
+                self.machine.set_quota_cause(None);
                 self.machine
                     .handle_published(ticket, refusal.code(), self.now, &mut self.effects);
                 return None;
             }
             (Admission::Refuse(refusal), _) => {
-                self.machine.set_memory_full(refusal.is_for_memory());
+                self.machine.set_quota_cause(refusal.cause());
                 Published::Done(refusal.code())
             }
         };
@@ -173,13 +196,31 @@ impl Client {
             published = sparkplug::with_certificate(node, message, published, sequence);
         }
         match published {
+            Published::Done(_) if is_refused => self.refuse_for_full_queue(ticket),
             Published::Done(code) => self.answer_publish(ticket, code),
             Published::Stored(stored) => {
-                let storing = self.begin_storing(request);
+                let storing = self.begin_storing(request, is_refused);
                 self.push_request(Deferred::Publish(stored, storing));
             }
         }
         None
+    }
+
+    /// Records a wait for `client why`. A message that `waits_again` counts once.
+    fn note_wait(&self, waiting: &RoomWait, waits_again: bool) {
+        let Some(identity) = &self.identity else {
+            return;
+        };
+        let queue = waiting.queue.as_deref().unwrap_or_default();
+        let cause = waiting.cause.text();
+        let incident = Incident::new(Kind::WaitedForRoom, cause, queue, self.now.wall_ms);
+        let findings = &self.local.node().findings;
+        findings.record(identity.client(), incident.times((!waits_again).into()));
+    }
+
+    fn refuse_for_full_queue(&mut self, ticket: Ticket) {
+        self.machine.set_quota_cause(Some(QuotaCause::FullQueue));
+        self.answer_publish(ticket, ReasonCode::QuotaExceeded);
     }
 
     /// Reports a prevented message as dropped. The signal names the publisher, because there is no
@@ -201,7 +242,7 @@ impl Client {
         &mut self,
         request: &PublishRequest,
         position: Option<(bool, &[ReceiverKey])>,
-    ) -> Option<Wait> {
+    ) -> Option<Blocked> {
         let wait = self.route(request, position);
         self.submit_run();
         wait
@@ -212,6 +253,7 @@ impl Client {
         PublishRequest {
             ticket, message, ..
         }: &PublishRequest,
+        is_refused: bool,
     ) -> Storing {
         let bytes = message.memory_bytes().min(COUNTED_BYTES_MAX);
         self.inbound.storing_bytes += bytes;
@@ -219,12 +261,13 @@ impl Client {
         Storing {
             ticket: *ticket,
             bytes,
+            is_refused,
             _charge: storing.charge(message.memory_bytes()),
         }
     }
 
-    fn join_run(&mut self, joining: Joining, request: &PublishRequest) {
-        let storing = self.begin_storing(request);
+    fn join_run(&mut self, joining: Joining, request: &PublishRequest, is_refused: bool) {
+        let storing = self.begin_storing(request, is_refused);
         if let Some(Deferred::Run(run)) = self.deferred.existing().and_then(VecDeque::back_mut)
             && run.takes(&joining)
         {
@@ -251,9 +294,10 @@ impl Client {
                 self.machine.close_now(&mut self.effects);
             }
             Ok(ReasonCode::SessionTakenOver) => self.count_refusal(PublishRefusal::NotStored),
+            Ok(_) if storing.is_refused => self.refuse_for_full_queue(storing.ticket),
             Ok(code) if !code.is_error() => return self.answer_publish(storing.ticket, code),
             Ok(code) => {
-                self.machine.set_memory_full(false);
+                self.machine.set_quota_cause(None);
                 self.answer_publish(storing.ticket, code);
             }
             Err(_) => {

@@ -18,6 +18,8 @@ pub enum Share {
     RecentWills,
     /// Clients' messages that are not stored yet.
     Storing,
+    /// Clients' messages that wait for room in the stored queues.
+    Waiting,
     /// Messages in signals that wait for the add-ons.
     Signals,
     /// The broadcasts of all nodes that are not stored yet.
@@ -54,6 +56,7 @@ impl Share {
             Self::PeerStream | Self::RecentWillsMax => 4,
             Self::RecentWills
             | Self::Storing
+            | Self::Waiting
             | Self::Signals
             | Self::Broadcasts
             | Self::Uploads

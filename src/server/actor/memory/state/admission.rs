@@ -9,7 +9,8 @@ use std::sync::atomic::{AtomicI64, AtomicU64};
 
 use prometheus::IntCounter;
 
-use super::status::{AbandonedLimit, MemoryStatus, Need};
+use super::room::Space;
+use super::status::{MemoryStatus, Need};
 use crate::actor::memory::state::cluster_budget::{ClusterBudget, StoredCharge};
 use crate::replica::NodeId;
 use crate::session::machine::Now;
@@ -31,8 +32,8 @@ pub struct MemoryAdmission {
     spare_bytes: AtomicI64,
     /// What new sockets may take until the next sample.
     socket_room_bytes: AtomicU64,
-    /// The fields of `AbandonedLimit`.
-    abandoned: [AtomicU64; 2],
+    /// What a majority has left for queues, or `u64::MAX`.
+    queue_room_bytes: AtomicU64,
     /// The wall clock since which clients should go to other nodes, or 0.
     unready_since_ms: AtomicU64,
     /// This node's open connections, without and with TLS.
@@ -47,7 +48,7 @@ impl MemoryAdmission {
             budget: ClusterBudget::default(),
             spare_bytes: AtomicI64::new(i64::MAX),
             socket_room_bytes: AtomicU64::new(u64::MAX),
-            abandoned: [u64::MAX, 0].map(AtomicU64::new),
+            queue_room_bytes: AtomicU64::new(u64::MAX),
             unready_since_ms: AtomicU64::new(0),
             connections: Default::default(),
             refusals,
@@ -79,24 +80,18 @@ impl MemoryAdmission {
         self.budget.share(need as usize) > 0
     }
 
-    /// Like `has_room`, for queue entries.
-    pub(in crate::actor::memory) fn has_room_for_entries(&self, need: Need) -> bool {
-        self.budget.share(for_entries(need)) > 0
-    }
-
     /// What the cluster can hold of this node's commands for the time that they take to be stored.
     pub(in crate::actor::memory) fn transit_bytes_max(&self) -> u64 {
         self.budget.share(Need::Work as usize)
     }
 
-    /// The length up to which an abandoned queue may grow, once `bytes` more are stored.
-    pub(crate) fn abandoned_len_max(&self, bytes: u64) -> usize {
-        let [room_bytes, limit_bytes] = self.abandoned.each_ref().map(|it| it.load(Relaxed));
-        let limit = AbandonedLimit {
-            room_bytes,
-            limit_bytes,
-        };
-        limit.len_max(self.budget.charged().saturating_add(bytes))
+    /// The counted memory for queues. `None` if it has no limit, and before the first sample.
+    pub(in crate::actor::memory) fn queue_space(&self) -> Option<Space> {
+        let left_bytes = Some(self.queue_room_bytes.load(Relaxed)).filter(|it| *it < u64::MAX)?;
+        Some(Space {
+            left_bytes,
+            used_bytes: self.status()?.stored.queues,
+        })
     }
 
     /// Whether this node can keep a socket that it has just accepted.
@@ -183,19 +178,11 @@ impl MemoryAdmission {
                     live: live_peers.len() + 1,
                     members,
                 };
-                self.set_abandoned_limit(&nodes);
+                let queue_room_bytes = nodes.majority(MemoryStatus::queue_room_bytes);
+                self.queue_room_bytes.store(queue_room_bytes, Relaxed);
                 self.set_readiness(&own, &nodes, now.wall_ms);
                 nodes.allowances(&own)
             });
-    }
-
-    fn set_abandoned_limit(&self, nodes: &Nodes<'_>) {
-        let spare_bytes = nodes.majority(|it| it.allowance(Need::Spare));
-        let limits = nodes.statuses().map(|it| it.abandoned_limit(spare_bytes));
-        if let Some(limit) = limits.min_by_key(|it| it.room_bytes) {
-            self.abandoned[0].store(limit.room_bytes, Relaxed);
-            self.abandoned[1].store(limit.limit_bytes, Relaxed);
-        }
     }
 
     fn set_readiness(&self, own: &MemoryStatus, nodes: &Nodes<'_>, wall_ms: u64) {

@@ -77,7 +77,6 @@ fn a_node_that_is_short_of_memory_stops_only_growth_and_its_own_new_clients() {
     let other = cluster(&[healthy, healthy, sick]);
     assert_eq!(refused(&other), [New, Growth]);
     assert!(other.admit_socket() && other.admit_entries(Growth, 1_000).is_some());
-    assert_eq!(other.abandoned_len_max(0), usize::MAX);
     assert_eq!(
         (other.unready_since_ms(), other.all_have_spare_memory()),
         (None, false)
@@ -96,14 +95,13 @@ fn one_short_node_refuses_no_message_however_much_is_queued() {
     let healthy = status(100, 200, 400);
     let mut smaller = healthy;
     (smaller.limit_bytes, smaller.mark_bytes) = (410 * MIB, 205 * MIB);
-    // Only a node that counts too much stops the abandoned queues.
-    for (short, len_max) in [(status(100, 200, 990), usize::MAX), (smaller, 0)] {
+    for short in [status(100, 200, 990), smaller] {
         for live in [[healthy, healthy, short], [short, healthy, healthy]] {
             let admission = cluster(&live);
             assert!(admission.admit_entries(Growth, MIB).is_some());
-            assert_eq!(admission.abandoned_len_max(0), len_max);
+            assert_eq!(admission.queue_space().unwrap().left_bytes, 340 * MIB);
         }
-        assert!(!cluster(&[healthy, short]).has_room_for_entries(Growth));
+        assert!(cluster(&[healthy, short]).admit_entries(Growth, 1).is_none());
     }
 }
 
@@ -127,31 +125,7 @@ fn without_a_mark_nothing_is_refused() {
     );
     assert!(admission.admit_socket() && admission.transit_bytes_max() > 500 * MIB);
     assert!(admission.admit_entries(Growth, MIB).is_some() && admission.all_have_spare_memory());
-    assert_eq!(admission.abandoned_len_max(MIB), usize::MAX);
-}
-
-#[test]
-fn the_longest_abandoned_queues_stop_first_and_all_stop_before_the_room_ends() {
-    // The queues beside 500 MiB of sessions, the measured use, and the length.
-    for (queues_mib, used_mib, len_max) in [
-        (12, 550, usize::MAX),
-        // Below the mark, full buffers drop nothing.
-        (12, 890, usize::MAX),
-        (13, 550, 1 << 19),
-        (52, 600, 1_024),
-        (76, 600, 16),
-        (92, 620, 1),
-        (93, 620, 0),
-        (13, 840, 16),
-    ] {
-        let admission = cluster(&[status(500, queues_mib, used_mib); 3]);
-        assert_eq!(admission.abandoned_len_max(0), len_max, "{queues_mib} MiB");
-        assert!(admission.admit_entries(Growth, 1_000).is_some());
-    }
-    let admission = cluster(&[status(500, 52, 600); 3]);
-    assert_eq!(admission.abandoned_len_max(4 * MIB), 512);
-    let _pending = admission.admit_entries(Growth, 4 * MIB);
-    assert_eq!(admission.abandoned_len_max(4 * MIB), 256);
+    assert_eq!(admission.queue_space(), None);
 }
 
 #[test]

@@ -3,7 +3,7 @@
 mod admission;
 pub(crate) mod cluster_budget;
 pub mod disk_budget;
-pub(crate) mod excess;
+pub(crate) mod room;
 mod status;
 pub(crate) mod transit;
 pub mod usage;

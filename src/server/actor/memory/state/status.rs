@@ -19,12 +19,12 @@ pub enum Need {
     /// A persistent session, retained topic, user or channel that does not exist yet. It stops at
     /// the mark.
     New,
-    /// Further subscriptions, large Wills, larger retained values, and messages for receivers that
-    /// are offline or far behind. They may take an eighth of the memory beyond the mark.
+    /// Further subscriptions, large Wills, larger retained values, and messages in channels.
+    /// They may take an eighth of the memory beyond the mark.
     Growth,
     /// A clean session, or an item of a restore. It stops at the reserve.
     Spare,
-    /// The return of a known device, and messages for receivers that keep up. They may take half of
+    /// The return of a known device, and messages for queues that have room. They may take half of
     /// the reserve.
     Work,
 }
@@ -57,30 +57,6 @@ pub struct MemoryStatus {
     /// The mark is `off`, so this node causes no refusal.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_off: bool,
-}
-
-/// The length to which an abandoned queue may grow. It has no limit below the mark. Above it, the
-/// length halves with each step that the room falls, so the longest queues stop first.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct AbandonedLimit {
-    pub(super) room_bytes: u64,
-    pub(super) limit_bytes: u64,
-}
-
-impl AbandonedLimit {
-    /// The room above the mark has this many steps.
-    const STEPS: u64 = 32;
-    /// The last steps are for connected subscribers and for grace periods.
-    const KEPT_STEPS: u64 = 12;
-
-    /// The length once `more_bytes` are stored.
-    pub(super) fn len_max(self, more_bytes: u64) -> usize {
-        let step_bytes = (self.limit_bytes / RESERVE_PARTS / Self::STEPS).max(1);
-        match self.room_bytes.saturating_sub(more_bytes) / step_bytes {
-            Self::STEPS.. => usize::MAX,
-            steps => (steps.checked_sub(Self::KEPT_STEPS)).map_or(0, |doublings| 1 << doublings),
-        }
-    }
 }
 
 impl MemoryStatus {
@@ -231,20 +207,6 @@ impl MemoryStatus {
 
     pub(crate) fn queue_room_bytes(&self) -> u64 {
         self.growth_room_bytes().max(self.guaranteed_queue_bytes())
-    }
-
-    /// Above the mark, the cluster's `spare_bytes` count too. Below it, buffers are what uses them
-    /// up, and those soon give way.
-    pub(super) fn abandoned_limit(&self, spare_bytes: u64) -> AbandonedLimit {
-        let room_bytes = self.queue_room_bytes();
-        AbandonedLimit {
-            room_bytes: if room_bytes < self.reserve_bytes() {
-                room_bytes.min(spare_bytes)
-            } else {
-                room_bytes
-            },
-            limit_bytes: self.limit_bytes,
-        }
     }
 
     /// The bytes that the whole cluster may still add to this node.

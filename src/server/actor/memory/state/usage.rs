@@ -15,6 +15,7 @@ use crate::actor::memory::buffers::byte_budget::ByteBudget;
 use crate::actor::memory::buffers::payloads::PayloadHolders;
 use crate::actor::memory::buffers::scale::BufferScale;
 use crate::actor::memory::buffers::storing::StoringBudget;
+use crate::actor::memory::buffers::waiting::WaitingBudget;
 use crate::queue::ByteLimits;
 
 /// A queue is nearly full from this percentage of any of its limits.
@@ -33,6 +34,7 @@ pub struct Memory {
     /// Clients' messages that are not stored yet. While it is exceeded, the clients that contribute
     /// to it are not read.
     pub storing: StoringBudget,
+    pub(crate) waiting: WaitingBudget,
     /// Cached answers of the authorization service. While it is exceeded, the largest caches are
     /// emptied.
     pub(crate) answers: Arc<ByteBudget>,
@@ -59,6 +61,7 @@ impl Memory {
             queued_bytes_max: AtomicUsize::new(limits.node),
             hub_inboxes: ByteBudget::new(resources.hub_inboxes_bytes()),
             storing: StoringBudget::new(resources.storing_bytes()),
+            waiting: WaitingBudget::new(resources.share(Share::Waiting)),
             answers: ByteBudget::new(resources.share(Share::Answers)),
             queued_bytes: AtomicIsize::new(0),
             payloads: Mutex::default(),

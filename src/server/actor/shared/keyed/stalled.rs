@@ -174,11 +174,12 @@ impl SharedSubscription {
             let limits = (entries + burst.unwrap_or(0) as usize, bytes);
             let size = self.dispatcher.size_of_keys(keys);
             // The grace period delays drops, but not the deliveries to a member that has capacity.
-            // With `reject`, no message that was accepted may be dropped.
+            // An unlimited queue, or one with `reject`, drops no message that it has accepted.
             let is_done = fits(size, self.queue_max())
                 || self.keep_keys(*member, keys)
                 || fits(size, limits)
                 || self.node.resources().reject_when_full
+                || self.node.read(self.shard, State::has_unlimited_queues) == Some(true)
                 || self.shorten_backlog(keys, stall.first_new, limits);
             let stalls = self.keyed.as_mut().filter(|_| is_done);
             if let Some(stall) = stalls.and_then(|keyed| keyed.stalls.members.get_mut(member)) {

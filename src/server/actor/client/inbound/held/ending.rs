@@ -2,7 +2,7 @@
 //!
 //! They cannot wait any longer, because they would follow the client's Will or the messages of its
 //! next connection. Those that backpressure admits are routed as usual. No other is acknowledged,
-//! or has its QoS 2 identifier stored.
+//! or has its QoS 2 identifier stored, and none is routed to a full stored queue.
 
 use std::time::Duration;
 
@@ -10,8 +10,9 @@ use actix::Context;
 use troupemq_core::fault_injection::{QueueFault, is_queue_fault};
 
 use crate::actor::client::Client;
+use crate::actor::findings::Kind;
 use crate::actor::flow::receiver_window::fraction;
-use crate::mqtt::{Message, PublishRefusal, QoS};
+use crate::mqtt::{Message, PublishRefusal, QoS, ReasonCode};
 use crate::session::End;
 use crate::signal::Initiator;
 
@@ -52,6 +53,16 @@ impl Client {
         self.with_held(|client, held| client.offer_last(held, !will_resend));
     }
 
+    /// Ends the connection without acknowledging its held messages, to free their memory.
+    pub(super) fn close_as_largest_holder(&mut self, ctx: &mut Context<Self>) {
+        if !self.has_ended() {
+            let reason = "too many of the client's messages wait for room in the stored queues";
+            self.disconnect(Kind::ClosedAtLimit, ReasonCode::QuotaExceeded, reason);
+        }
+        self.machine.close_now(&mut self.effects);
+        self.run_effects(ctx);
+    }
+
     /// Counts the messages that are still held at the close as refused.
     pub(in crate::actor::client) fn refuse_held(&mut self) {
         if !self.holds_messages() {
@@ -66,16 +77,20 @@ impl Client {
     }
 
     /// Routes each backlog ahead of other publishers, until a message must wait. Of the rest, it
-    /// routes those with QoS 0, and if the backlog `bypasses`, all that store no identifier.
+    /// routes those with QoS 0, and if the backlog `bypasses`, all that store no identifier. A
+    /// wait for room is never bypassed, and `admit` refuses a later message that would need one.
     fn offer_last(&mut self, held: &mut Held, bypasses: bool) {
         if held.paused_since_ms.is_some() {
             // The client's next connection may have published already.
             return;
         }
         for mut backlog in std::mem::take(&mut held.backlogs) {
-            let mut waits = false;
+            let (mut waits, mut bypasses) = (false, bypasses);
             backlog.messages.retain(|(request, bytes, _)| {
-                waits = waits || self.route_alone(request, Some((true, &[]))).is_some();
+                if !waits && let Some(blocked) = self.route_alone(request, Some((true, &[]))) {
+                    waits = true;
+                    bypasses &= !blocked.is_for_room;
+                }
                 if waits {
                     if request.message.qos == QoS::AtMostOnce {
                         self.route_alone(request, None);
