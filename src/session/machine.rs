@@ -495,10 +495,10 @@ impl Machine {
         });
     }
 
-    /// Sets whether acknowledgements with Quota exceeded name the cluster's memory as their cause.
-    pub fn set_memory_full(&mut self, is_full: bool) {
+    /// Sets the cause that acknowledgements with Quota exceeded name in their Reason String.
+    pub fn set_quota_cause(&mut self, cause: Option<crate::QuotaCause>) {
         if let State::Connected(connected) = &mut self.state {
-            connected.peer.is_memory_full = is_full;
+            connected.peer.quota_cause = cause;
         }
     }
 

@@ -54,7 +54,7 @@ pub(super) struct Bridge {
     pub loop_prevention: LoopPrevention,
     pub notification_topic: Option<String>,
     pub local_notification_topic: Option<String>,
-    pub max_queue_size: u32,
+    pub max_queue_size: Option<u32>,
     pub offline: Offline,
     pub max_offline_messages: Option<u32>,
     pub resend_retained: bool,
@@ -165,7 +165,7 @@ impl ExtensionFile for BridgeSettings {
                     1..=U32_MAX,
                     "The most messages that wait for the remote broker.",
                 )
-                .default(1_000_000),
+                .if_absent(crate::queue_settings::NO_LIMIT),
                 Rule::choice(
                     &at("offline-messages"),
                     OFFLINE,
@@ -434,7 +434,7 @@ fn bridge(view: &View<'_>) -> Option<Bridge> {
         Some(limit) => LoopPrevention::HopLimit(limit),
         None => LoopPrevention::Mark,
     };
-    let max_queue_size = view.get("max-queue-size");
+    let max_queue_size = view.optional("max-queue-size");
     let offline = view.choice("offline-messages", OFFLINE);
     Some(Bridge {
         name: name?.to_owned(),

@@ -28,6 +28,7 @@ use crate::signal::removal::RemovalReason;
 const NAME_BYTES_MAX: usize = 512;
 /// The default byte limit of a queue, unless the limit for sessions is higher.
 const QUEUE_BYTES_MAX: u64 = 4 << 30;
+const QUEUE_MESSAGES_MAX: u32 = 1_000_000;
 /// Interval between checks of the declaration and the leadership.
 const INTERVAL: Duration = Duration::from_millis(500);
 /// How long a stopping consumer waits for its current write.
@@ -44,8 +45,9 @@ pub struct ConsumerSpec {
     pub filters: Vec<String>,
     /// Skips the messages that have this consumer's [`super::origin`].
     pub no_local: bool,
-    pub queue_messages_max: u32,
-    /// `None` is 4 GiB, or the limit of a session's queue if that is higher.
+    /// Without these two, the queue is unlimited if those of sessions are. Otherwise `None` is
+    /// 1,000,000 messages, and 4 GiB or the limit of a session's queue if that is higher.
+    pub queue_messages_max: Option<u32>,
     pub queue_bytes_max: Option<u64>,
     /// A full queue discards its oldest message instead of the new one.
     pub discard_oldest: bool,
@@ -87,7 +89,7 @@ impl ConsumerSpec {
             kind,
             filters: filters.into_iter().map(Into::into).collect(),
             no_local: false,
-            queue_messages_max: 1_000_000,
+            queue_messages_max: None,
             queue_bytes_max: None,
             discard_oldest: false,
             keep_expired: false,
@@ -120,13 +122,19 @@ impl ConsumerSpec {
             .collect();
         filters.sort_unstable();
         filters.dedup();
+        let resources = node.resources();
+        let (messages_max, bytes_max) = match (self.queue_messages_max, self.queue_bytes_max) {
+            (None, None) if resources.has_unlimited_queues => (u32::MAX, u64::MAX),
+            (messages, bytes) => (
+                messages.unwrap_or(QUEUE_MESSAGES_MAX).max(1),
+                bytes.unwrap_or_else(|| QUEUE_BYTES_MAX.max(resources.queue_max_bytes)),
+            ),
+        };
         Ok(Declaration {
             no_local: self.no_local && !filters.is_empty(),
             filters,
-            messages_max: self.queue_messages_max.max(1),
-            bytes_max: self
-                .queue_bytes_max
-                .unwrap_or_else(|| QUEUE_BYTES_MAX.max(node.resources().queue_max_bytes)),
+            messages_max,
+            bytes_max,
             discard_oldest: self.discard_oldest,
         })
     }

@@ -192,7 +192,9 @@ pub(super) fn kind_of(kind: Kind) -> Option<FindingKind> {
         Kind::Revoked => FindingKind::Revoked,
         Kind::KeepAliveTimeout => FindingKind::KeepAliveTimeout,
         Kind::ClosedForProtocolError | Kind::RefusedAsInvalid => FindingKind::ProtocolError,
-        Kind::ClosedAtLimit | Kind::RefusedAtLimit => FindingKind::LimitExceeded,
+        Kind::ClosedAtLimit | Kind::RefusedAtLimit | Kind::WaitedForRoom => {
+            FindingKind::LimitExceeded
+        }
         Kind::ClosedForPermission | Kind::ClosedByOperator | Kind::ClosedByNode => {
             FindingKind::Disconnected
         }
@@ -378,6 +380,13 @@ fn describe_past(finding: &Finding) -> Option<(String, &'static str)> {
         Kind::RefusedAsInvalid => (format!("{refused} as invalid ({cause})."), PROTOCOL_REMEDY),
         Kind::ClosedAtLimit => (format!("{closed} at a limit ({cause})."), LIMIT_REMEDY),
         Kind::RefusedAtLimit => (format!("{refused} at a limit ({cause})."), LIMIT_REMEDY),
+        Kind::WaitedForRoom => (
+            format!(
+                "The client's messages had to wait unacknowledged, because {cause}{}.",
+                with(":")
+            ),
+            "Find the largest queues with `troupemq queues`. Bring their subscribers online, delete the abandoned ones, or add disk space or memory.",
+        ),
         Kind::ClosedForPermission => (
             format!("{closed} for a missing permission ({cause})."),
             "Add a permission to one of the user's roles, or correct the client's topic.",

@@ -291,7 +291,7 @@ impl Queue {
                 self.waiting.tick(
                     &self.local,
                     self.connection,
-                    raise_dropped(&self.local, self.grant.as_ref()),
+                    raise_dropped(&self.local, &self.client, self.grant.as_ref()),
                 );
             }
             QueueItem::Stop => ctx.stop(),
@@ -328,7 +328,7 @@ impl Queue {
             window: self.window(),
         };
         self.hold_if_subscribing(&delivery);
-        let dropped = raise_dropped(&self.local, self.grant.as_ref());
+        let dropped = raise_dropped(&self.local, &self.client, self.grant.as_ref());
         if self.is_retained_feed_full() {
             return dropped(&delivery, DropReason::ClientMessageQueueFull, None);
         }
@@ -783,12 +783,17 @@ fn receiver(grant: &Grant, delivery: &Delivery) -> Receiver {
     }
 }
 
-/// Returns a function that signals a dropped delivery.
+/// Returns a function that signals a dropped delivery. Unless the configuration sets a limit, a
+/// client that misses a QoS 1 or 2 message is disconnected.
 fn raise_dropped<'a>(
     local: &'a Local,
+    client: &'a ClientMailbox,
     grant: Option<&'a Grant>,
 ) -> impl Fn(&Delivery, DropReason, Option<DropCause>) + 'a {
     move |delivery, reason, cause| {
+        if delivery.qos != QoS::AtMostOnce && local.node().resources().has_unlimited_queues {
+            client.post(ClientItem::Overflowed);
+        }
         if let Some(grant) = grant {
             local.node().signals.dropped_because(
                 delivery,

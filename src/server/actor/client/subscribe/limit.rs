@@ -91,7 +91,7 @@ impl Client {
             "refused a SUBSCRIBE beyond restrictions/per-client/max-subscriptions"
         );
         self.note_too_many_subscriptions();
-        self.machine.set_memory_full(false);
+        self.machine.set_quota_cause(None);
     }
 
     /// Charges the memory of `new` subscriptions, with which the session has this `weight`. Records
@@ -114,7 +114,8 @@ impl Client {
                 _ => "SUBSCRIBE: the cluster's memory is full",
             };
             self.note_own(Kind::RefusedAtLimit, finding);
-            self.machine.set_memory_full(lack != Lack::Disk);
+            let cause = (lack != Lack::Disk).then_some(crate::session::QuotaCause::Memory);
+            self.machine.set_quota_cause(cause);
         }
         charge.ok()
     }
