@@ -18,7 +18,7 @@ mod reserve;
 mod retained_files;
 mod retained_qos0;
 pub(crate) mod segments;
-mod volume;
+pub(crate) mod volume;
 mod writes;
 
 use std::fs;
