@@ -12,3 +12,4 @@ mod restart;
 mod single_node;
 mod stored_failovers;
 mod stored_history;
+mod unlimited;

@@ -69,7 +69,7 @@
 
     <mqtt>
         <queued-messages>
-            <!-- A subscriber that returns within this many seconds finds all its messages. -->
+            <!-- A shared subscription without members keeps its messages for this many seconds. -->
             <grace-period>300</grace-period>
         </queued-messages>
     </mqtt>

@@ -108,14 +108,8 @@ pub enum QueueFault {
     MemberNotAwaited,
     /// A grace period lasts half as long as it is set.
     GraceEndsEarly,
-    /// Low space removes the excess of queues in their grace periods.
-    RemovedInGrace,
-    /// Excess is removed after the grace period, although there is room.
-    RemovedWithRoom,
     /// A subscriber that keeps falling behind keeps its grace period.
     GraceNeverUsedUp,
-    /// Excess stays after the grace period, although the room is needed.
-    ExcessKept,
     /// The end of a connection routes the messages that backpressure holds, and keeps their QoS 2
     /// identifiers.
     HeldMessagesRouted,
@@ -128,10 +122,7 @@ impl QueueFault {
         Self::NotCounted(RemovalReason::CleanStart),
         Self::MemberNotAwaited,
         Self::GraceEndsEarly,
-        Self::RemovedInGrace,
-        Self::RemovedWithRoom,
         Self::GraceNeverUsedUp,
-        Self::ExcessKept,
         Self::HeldMessagesRouted,
     ];
 }

@@ -1,6 +1,7 @@
 //! Many publishers at once whose messages wait for a Will, a retained message or their commit.
 
 mod backlogs;
+mod for_room;
 
 use rustix::process::Signal;
 use tokio::task::JoinSet;

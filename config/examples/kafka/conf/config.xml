@@ -10,6 +10,12 @@
         <port>8080</port>
         <bind-address>127.0.0.1</bind-address>
     </http>
+    <mqtt>
+        <queued-messages>
+            <!-- Further messages for a subscriber go to $dropped. Without a limit, its queue keeps them. -->
+            <max-queue-size>1000</max-queue-size>
+        </queued-messages>
+    </mqtt>
     <mqtt-addons>
         <expired-messages-topic>
             <enabled>true</enabled>

@@ -340,8 +340,8 @@ impl State {
         self.excesses.shortage.map(|_| Command::SetShortage(None))
     }
 
-    /// The bytes of a queue, as the room counts them for a message on `topic`.
-    pub fn queue_bytes(&self, owner: &QueueOwner, _topic: Option<&str>) -> u64 {
+    /// See `Queue::bytes`. It is 0 for a queue that does not exist.
+    pub fn queue_bytes(&self, owner: &QueueOwner) -> u64 {
         self.queue_of(owner).map_or(0, Queue::bytes)
     }
 

@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU32;
 
 use ahash::AHashMap;
-use bytestring::ByteString;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
@@ -39,8 +38,7 @@ struct Waiting {
     /// Its address identifies this wait among those for receivers.
     key: Box<AtomicU32>,
     publishers: VecDeque<oneshot::Sender<u32>>,
-    /// The topic of the last message, and when it came.
-    topic: ByteString,
+    /// When the last message came.
     met_ms: u64,
     resumed_ms: u64,
     /// The publishers of the last sample that have not come back.
@@ -66,7 +64,7 @@ pub(crate) struct RoomWaits {
 
 impl RoomWaits {
     /// Queues a publisher. One that `has_turn` was resumed, and has found no room.
-    pub(crate) fn wait(&self, cause: Cause, topic: &str, has_turn: bool, mono_ms: u64) -> Wait {
+    pub(crate) fn wait(&self, cause: Cause, has_turn: bool, mono_ms: u64) -> Wait {
         let mut by_cause = self.by_cause.lock();
         let waiting = by_cause.entry(cause).or_default();
         let (resume, turn) = oneshot::channel();
@@ -77,8 +75,6 @@ impl RoomWaits {
         }
         waiting.publishers.push_back(resume);
         waiting.passed = waiting.passed.saturating_sub(has_turn.into());
-        // A copy, so that it keeps no packet in memory.
-        waiting.topic = topic.into();
         waiting.met_ms = mono_ms;
         Wait {
             receiver: Usage(&waiting.key).key(),
@@ -99,8 +95,8 @@ impl RoomWaits {
         mono_ms.saturating_sub(*since_ms) < STALL_MS
     }
 
-    /// Call it after each sample of the room. `is_full` gets a queue, and a topic that waits for it.
-    pub(crate) fn resume(&self, mono_ms: u64, is_full: impl Fn(&QueueOwner, &str) -> bool) {
+    /// Call it after each sample of the room.
+    pub(crate) fn resume(&self, mono_ms: u64, is_full: impl Fn(&QueueOwner) -> bool) {
         let mut by_cause = self.by_cause.lock();
         by_cause.retain(|_, it| {
             !it.publishers.is_empty() || mono_ms.saturating_sub(it.met_ms) < FORGET_MS
@@ -111,14 +107,14 @@ impl RoomWaits {
                 waiting.passed > 0 || mono_ms.saturating_sub(waiting.resumed_ms) >= RETRY_MS;
             match cause {
                 Cause::Queue(owner) if !is_due && !waiting.publishers.is_empty() => {
-                    queues.push((owner.clone(), waiting.topic.clone()));
+                    queues.push(owner.clone());
                 }
                 Cause::Queue(_) | Cause::Limit { .. } => waiting.resume(mono_ms),
             }
         }
         // Publishers must not wait for this lock while a shard is read.
         drop(by_cause);
-        for (owner, _) in queues.into_iter().filter(|(it, topic)| !is_full(it, topic)) {
+        for owner in queues.into_iter().filter(|it| !is_full(it)) {
             if let Some(waiting) = self.by_cause.lock().get_mut(&Cause::Queue(owner)) {
                 waiting.resume(mono_ms);
             }
@@ -135,12 +131,12 @@ mod tests {
     }
 
     fn wait(waits: &RoomWaits, has_turn: bool) -> Wait {
-        waits.wait(Cause::Queue(owner()), "t", has_turn, 0)
+        waits.wait(Cause::Queue(owner()), has_turn, 0)
     }
 
     /// Takes a sample, and removes and counts the publishers that it resumes.
     fn resumed(waits: &RoomWaits, waiting: &mut Vec<Wait>, mono_ms: u64, is_full: bool) -> usize {
-        waits.resume(mono_ms, |_, _| is_full);
+        waits.resume(mono_ms, |_| is_full);
         let resumed = waiting.extract_if(.., |it| it.turn.try_recv().is_ok());
         resumed.count()
     }
@@ -164,7 +160,7 @@ mod tests {
         let mut waiting = vec![wait(&waits, false)];
         assert!(waits.by_cause.lock().values().all(|it| it.publishers.len() < 9));
         assert_eq!(resumed(&waits, &mut waiting, 100, false), 1);
-        waits.resume(FORGET_MS, |_, _| false);
+        waits.resume(FORGET_MS, |_| false);
         assert!(waits.by_cause.lock().is_empty());
     }
 

@@ -71,9 +71,7 @@ impl<M: Fn(&mut Footprint) -> Option<MemoryUse>> Monitor<M> {
         let node = &self.node;
         super::room::sample(node);
         let waits = &node.limits.room_waits;
-        waits.resume(clock::now().mono_ms, |owner, topic| {
-            node.is_queue_full(owner, topic)
-        });
+        waits.resume(clock::now().mono_ms, |owner| node.is_queue_full(owner));
         let waiting_bytes_max = node.buffer_limit(Share::Waiting);
         node.memory().waiting.sample(waiting_bytes_max);
     }

@@ -75,7 +75,7 @@ impl ServerContext {
         self.read_with_activity(owner, |state, activity| {
             let (full_bytes, shortage) = self.unlimited_full_bytes(&room, activity);
             state.is_unlimited(owner).then(|| QueueSpace {
-                bytes: state.queue_bytes(owner, None),
+                bytes: state.queue_bytes(owner),
                 full_bytes,
                 shortage,
             })
@@ -88,18 +88,18 @@ impl ServerContext {
         self.limits.room.if_short(self.stored_bytes())
     }
 
-    /// Whether publishers of this topic must still wait for a queue.
-    pub(crate) fn is_queue_full(&self, owner: &QueueOwner, topic: &str) -> bool {
-        let lack = |room| self.lack_of_space(&room, (owner, topic), true);
+    /// Whether publishers must still wait for a queue.
+    pub(crate) fn is_queue_full(&self, owner: &QueueOwner) -> bool {
+        let lack = |room| self.lack_of_space(&room, owner, true);
         matches!(self.short_room().and_then(lack), Some(NoSpace::Full(_)))
     }
 
-    /// `None` if the queue takes a message on this topic, or its own limit decides. A message
+    /// `None` if the queue takes a message, or its own limit decides. A message
     /// `is_refusable` unless it is a Will, an event or a report.
     pub(crate) fn lack_of_space(
         &self,
         room: &Room,
-        (owner, topic): (&QueueOwner, &str),
+        owner: &QueueOwner,
         is_refusable: bool,
     ) -> Option<NoSpace> {
         if is_simulated_watcher(owner) {
@@ -107,7 +107,7 @@ impl ServerContext {
         }
         let factor = if is_refusable { 1 } else { UNREFUSABLE_FACTOR };
         self.read_with_activity(owner, |state, activity| {
-            let bytes = state.queue_bytes(owner, Some(topic));
+            let bytes = state.queue_bytes(owner);
             let exceeded = |(full_bytes, shortage): (u64, Shortage)| {
                 (bytes > full_bytes.saturating_mul(factor)).then_some(shortage)
             };
@@ -180,7 +180,7 @@ impl ServerContext {
     /// `receivers` in all shards.
     pub(crate) fn take_targets_without_space(
         &self,
-        (topic, is_admitted): (&str, bool),
+        is_admitted: bool,
         receivers: usize,
         targets: &mut Vec<Target>,
     ) -> (Shortage, Vec<Target>) {
@@ -197,7 +197,7 @@ impl ServerContext {
             let Some(room) = room.filter(|_| has_memory) else {
                 return true;
             };
-            match self.lack_of_space(&room, (&owner, topic), is_admitted) {
+            match self.lack_of_space(&room, &owner, is_admitted) {
                 None => false,
                 Some(NoSpace::Full(_)) if is_admitted => false,
                 Some(NoSpace::Full(shortage) | NoSpace::Drops(shortage)) => {

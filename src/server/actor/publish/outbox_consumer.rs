@@ -543,7 +543,7 @@ impl OutboxConsumer {
         let context = (&*self.node, cluster);
         let receivers = matches.clients.len() + matches.groups.len();
         let (shortage, dropping) = self.node.take_targets_without_space(
-            (&message.topic, is_admitted),
+            is_admitted,
             receivers,
             &mut targets,
         );

@@ -60,7 +60,7 @@ impl Shortfall {
         let mut without_memory = Vec::new();
         for index in queues {
             let owner = owner_at(matches, index)?;
-            match node.lack_of_space(&room, (&owner, &message.topic), is_from_client) {
+            match node.lack_of_space(&room, &owner, is_from_client) {
                 None => {}
                 Some(NoSpace::Full(_)) if is_acknowledged => found.full.push(index),
                 Some(NoSpace::Full(shortage) | NoSpace::Drops(shortage)) => {
@@ -184,7 +184,7 @@ pub(super) fn wait(
     let key = owner.map_or(Cause::Limit { tenant }, Cause::Queue);
     let waits = &node.limits.room_waits;
     Some(Admission::WaitForRoom(RoomWait {
-        wait: waits.wait(key, &message.topic, offer.has_turn, mono_ms),
+        wait: waits.wait(key, offer.has_turn, mono_ms),
         is_paced,
         cause,
         queue,
