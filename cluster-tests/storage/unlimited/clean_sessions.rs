@@ -38,7 +38,9 @@ async fn a_clean_session_that_misses_a_message_is_closed_unless_the_file_sets_a_
         let mut stalled = Client::subscribed(node.mqtt(), &stalled, &["t"]).await;
         let watcher = Options::v5("watcher");
         let mut watcher = Client::connect(node.mqtt(), &watcher).await;
-        watcher.subscribe("$dropped/#", troupemq_mqtt::QoS::AtMostOnce).await;
+        watcher
+            .subscribe("$dropped/#", troupemq_mqtt::QoS::AtMostOnce)
+            .await;
         let mut publisher = Client::connect(node.mqtt(), &Options::v5("publisher")).await;
         send(&mut publisher, "t", 0..15, AtLeastOnce).await;
         let report = watcher.message().await;

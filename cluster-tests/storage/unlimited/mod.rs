@@ -56,7 +56,9 @@ async fn leave_subscribed(address: SocketAddr, options: &Options, filter: &str) 
 async fn fill(address: SocketAddr, topic: &str) {
     let mut filler = Client::connect(address, &Options::v5("filler")).await;
     for number in 0..FULL_AT {
-        let code = filler.publish(topic, &payload(number), QoS::AtLeastOnce).await;
+        let code = filler
+            .publish(topic, &payload(number), QoS::AtLeastOnce)
+            .await;
         assert_eq!(code, ReasonCode::Success, "message {number}");
     }
     filler.disconnect().await;

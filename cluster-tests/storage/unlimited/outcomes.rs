@@ -4,7 +4,8 @@ use troupemq_mqtt::QoS::{AtLeastOnce, ExactlyOnce};
 use troupemq_mqtt::{Packet, ReasonCode};
 
 use super::{
-    FULL_AT, WAITING, backend, drain, fill, leave_subscribed, payload, send, small_queues, unlimited,
+    FULL_AT, WAITING, backend, drain, fill, leave_subscribed, payload, send, small_queues,
+    unlimited,
 };
 use crate::harness::SOON;
 use crate::harness::client::{Client, Options, publish, user_property};
@@ -52,7 +53,10 @@ async fn mqtt_5_is_refused_and_only_qos_1_reaches_the_other_subscribers() {
             };
             assert_eq!(
                 (ack.reason_code, ack.reason_string.as_deref()),
-                (ReasonCode::QuotaExceeded, Some("a subscriber's queue is full"))
+                (
+                    ReasonCode::QuotaExceeded,
+                    Some("a subscriber's queue is full")
+                )
             );
             assert_eq!(other.text().await, "one");
             publisher.disconnect().await;
@@ -117,8 +121,14 @@ async fn wills_are_queued_up_to_twice_the_size_and_then_reported() {
 async fn mqtt_3_waits_for_a_queue_that_rejects_and_at_stored_max_bytes() {
     let _permit = acquire(Weight::Node);
     for (limit, resources) in [
-        ("<max-queue-size>8</max-queue-size><strategy>reject</strategy>", ""),
-        ("<max-queue-size>99</max-queue-size>", "<stored-max-bytes>85kB</stored-max-bytes>"),
+        (
+            "<max-queue-size>8</max-queue-size><strategy>reject</strategy>",
+            "",
+        ),
+        (
+            "<max-queue-size>99</max-queue-size>",
+            "<stored-max-bytes>85kB</stored-max-bytes>",
+        ),
     ] {
         let mut config = unlimited(resources);
         config.mqtt = config.mqtt.replace("<grace", &format!("{limit}<grace"));

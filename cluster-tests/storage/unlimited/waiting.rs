@@ -40,7 +40,10 @@ async fn a_waiting_publisher_is_still_read_and_continues_in_order() {
     }
     assert_eq!(device.session.unacknowledged(), 20);
     let why = Api::of(&node).command(&["client", "why", "device"]);
-    assert!(why.contains("a subscriber's queue is full: backend"), "{why}");
+    assert!(
+        why.contains("a subscriber's queue is full: backend"),
+        "{why}"
+    );
 
     drain(node.mqtt(), 0..FULL_AT + 20).await;
     acknowledged(&mut device).await;
@@ -53,7 +56,10 @@ async fn no_end_of_a_connection_routes_a_waiting_message() {
     let node = with_full_queue(Node::ready(small_queues())).await;
     let device = Options::v3("device");
     let none_waits = || wait_metric(&node, WAITING, |it| it == 0.0);
-    waiting_publisher(&node, &device, "t", 3).await.disconnect().await;
+    waiting_publisher(&node, &device, "t", 3)
+        .await
+        .disconnect()
+        .await;
     none_waits();
     waiting_publisher(&node, &device, "t", 3).await.reset();
     none_waits();
@@ -74,7 +80,10 @@ async fn deleting_the_session_ends_the_wait() {
     let _permit = acquire(Weight::Node);
     let node = with_full_queue(Node::ready(small_queues())).await;
     let mut device = waiting_publisher(&node, &Options::v3("device"), "t", 3).await;
-    Client::connect(node.mqtt(), &Options::v5("backend")).await.disconnect().await;
+    Client::connect(node.mqtt(), &Options::v5("backend"))
+        .await
+        .disconnect()
+        .await;
     acknowledged(&mut device).await;
     wait_metric(&node, QUEUED, |it| it == 0.0);
 }
@@ -119,7 +128,10 @@ async fn a_tenant_is_not_told_the_name_of_another_tenants_client() {
     super::send(&mut device, "t", FULL_AT..FULL_AT + 1, AtLeastOnce).await;
     wait_metric(&node, WAITING, |it| it == 1.0);
     let why = Api::of(&node).command(&["client", "why", "mount:acme/#device"]);
-    assert!(why.contains("queue is full.") && !why.contains("backend"), "{why}");
+    assert!(
+        why.contains("queue is full.") && !why.contains("backend"),
+        "{why}"
+    );
     drain(node.mqtt(), 0..FULL_AT + 1).await;
     acknowledged(&mut device).await;
 }

@@ -24,7 +24,7 @@ pub enum PublishError {
     /// Sending the message again cannot help.
     #[error("{0}")]
     Invalid(&'static str),
-    /// The disk reserve, a full queue with the strategy `reject`, or the limit of retained
+    /// The disk reserve, a full queue, or the limit of retained
     /// messages.
     #[error("a storage limit of the broker is reached; try again when consumers have caught up")]
     QuotaExceeded,
@@ -162,6 +162,7 @@ impl Publisher {
                         };
                     }
                     Admission::Wait(wait) => wait,
+                    Admission::WaitForRoom(waiting) => waiting.wait,
                     Admission::Refuse(refusal) => break Published::Done(refusal.code()),
                 }
             };

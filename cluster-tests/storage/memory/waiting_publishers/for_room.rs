@@ -24,7 +24,9 @@ mod slow {
             let mut limit = getrlimit(Resource::Nofile);
             limit.current = limit.maximum;
             setrlimit(Resource::Nofile, limit).unwrap();
-            limit.maximum.map_or(20_000, |it| (it as usize - 1_000).min(20_000))
+            limit
+                .maximum
+                .map_or(20_000, |it| (it as usize - 1_000).min(20_000))
         }
 
         #[tokio::test(flavor = "multi_thread")]
@@ -44,7 +46,9 @@ mod slow {
             subscriber.disconnect().await;
             let mut devices = connect(&node, count, &Options::v3("device"), None).await;
             let filler = vec![0; 1 << 20];
-            devices[0].publish("readings/all", &filler, AtLeastOnce).await;
+            devices[0]
+                .publish("readings/all", &filler, AtLeastOnce)
+                .await;
             for (number, device) in devices.iter_mut().enumerate() {
                 for reading in 0..MESSAGES {
                     let topic = format!("readings/{number}");

@@ -29,7 +29,9 @@ const FORGET_MS: u64 = 10_000;
 pub(crate) enum Cause {
     Queue(QueueOwner),
     /// A limit of the cluster, or a tenant's share of it.
-    Limit { tenant: Option<Box<str>> },
+    Limit {
+        tenant: Option<Box<str>>,
+    },
 }
 
 /// All times are monotonic.
@@ -158,7 +160,13 @@ mod tests {
         let waits = RoomWaits::default();
         (0..1_000).for_each(|_| drop(wait(&waits, false)));
         let mut waiting = vec![wait(&waits, false)];
-        assert!(waits.by_cause.lock().values().all(|it| it.publishers.len() < 9));
+        assert!(
+            waits
+                .by_cause
+                .lock()
+                .values()
+                .all(|it| it.publishers.len() < 9)
+        );
         assert_eq!(resumed(&waits, &mut waiting, 100, false), 1);
         waits.resume(FORGET_MS, |_| false);
         assert!(waits.by_cause.lock().is_empty());

@@ -117,7 +117,9 @@ fn without_waiting(
             Published::Stored(Box::pin(std::future::ready(Err(SubmitError::Unavailable))))
         }
         Admission::Refuse(refusal) => Published::Done(refusal.code()),
-        Admission::Wait(_) | Admission::WaitForRoom(_) => unreachable!("only a request with an offer waits"),
+        Admission::Wait(_) | Admission::WaitForRoom(_) => {
+            unreachable!("only a request with an offer waits")
+        }
     }
 }
 

@@ -542,11 +542,9 @@ impl OutboxConsumer {
         let is_admitted = !event.is_will() && message.publisher().is_some();
         let context = (&*self.node, cluster);
         let receivers = matches.clients.len() + matches.groups.len();
-        let (shortage, dropping) = self.node.take_targets_without_space(
-            is_admitted,
-            receivers,
-            &mut targets,
-        );
+        let (shortage, dropping) =
+            self.node
+                .take_targets_without_space(is_admitted, receivers, &mut targets);
         let mut targets = Targets::from(targets);
         if stores_reports(context, &message, dropping.len()) {
             targets.set_dropped(shortage, dropping);

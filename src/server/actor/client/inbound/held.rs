@@ -285,7 +285,10 @@ impl Client {
         let charge = if backlog.is_for_room {
             self.waiting_charge(&mut held.holder, bytes)
         } else {
-            (self.local.node().memory().storing.charge(content_bytes), None)
+            (
+                self.local.node().memory().storing.charge(content_bytes),
+                None,
+            )
         };
         backlog.messages.push_back((request, bytes, charge));
         backlog.len.store(backlog.messages.len(), Ordering::Relaxed);

@@ -101,7 +101,11 @@ fn one_short_node_refuses_no_message_however_much_is_queued() {
             assert!(admission.admit_entries(Growth, MIB).is_some());
             assert_eq!(admission.queue_space().unwrap().left_bytes, 340 * MIB);
         }
-        assert!(cluster(&[healthy, short]).admit_entries(Growth, 1).is_none());
+        assert!(
+            cluster(&[healthy, short])
+                .admit_entries(Growth, 1)
+                .is_none()
+        );
     }
 }
 

@@ -5,7 +5,7 @@
 //! | Its only receiver acknowledges | The publisher waits. |
 //! | MQTT 3, QoS 1 or 2 | The publisher waits. |
 //! | MQTT 5, QoS 1 | The publisher is refused, and the other receivers get the message. |
-//! | MQTT 5, QoS 2 | The publisher is refused, and no receiver gets the message. |
+//! | MQTT 5, QoS 2, or from a connector | The publisher is refused, and no receiver gets the message. |
 //! | Without an acknowledgement | The queue drops it, and that is reported. |
 
 use std::time::Duration;
@@ -92,7 +92,11 @@ impl Shortfall {
         matches: &Matches,
         request: Request<'_>,
     ) -> Option<AdmissionRefusal> {
+        // A connector repeats a refused message, which the others would get each time.
         let others_get_it = request.can_reject
+            && !message
+                .publisher()
+                .is_some_and(|it| consumer::is_internal(it))
             && message.qos == QoS::AtLeastOnce
             && self.full.len() < matches.clients.len() + matches.groups.len();
         if !self.full.is_empty() && !others_get_it {
@@ -127,7 +131,11 @@ fn owner_at(matches: &Matches, index: usize) -> Option<QueueOwner> {
 }
 
 /// The first receiver whose queue is at its limit, and has the strategy `reject`.
-pub(super) fn rejecting(node: &ServerContext, message: &Message, matches: &Matches) -> Option<usize> {
+pub(super) fn rejecting(
+    node: &ServerContext,
+    message: &Message,
+    matches: &Matches,
+) -> Option<usize> {
     let rejects = |index: usize| match matches.clients.get(index) {
         Some(found) => node.read(ShardId(found.route.shard), |state: &State| {
             state.would_reject(&found.route.client, message)
