@@ -149,12 +149,6 @@ impl MemoryAdmission {
             .with_reports(|all| Some(all.iter().find(|(id, _)| *id == node)?.1))
     }
 
-    /// The last samples of this node and its live peers.
-    pub(crate) fn statuses(&self) -> Vec<MemoryStatus> {
-        self.budget
-            .with_reports(|all| all.iter().map(|(_, status)| *status).collect())
-    }
-
     pub(crate) fn set_peer_status(&self, peer: NodeId, status: MemoryStatus, mono_ms: u64) {
         self.budget.set_peer_report(peer, status, mono_ms);
     }
