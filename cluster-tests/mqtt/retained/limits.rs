@@ -245,7 +245,7 @@ async fn a_message_that_is_delivered_but_not_retained_removes_the_older_value() 
 
 #[tokio::test]
 async fn a_limit_on_queues_holds_an_mqtt_3_message_back_even_if_it_cannot_be_retained() {
-    const WAITING: &str = "troupemq_publishers_waiting_for_room";
+    const WAITING: &str = "com_hivemq_overload_protection_clients_backpressure_active";
     let _permit = acquire(Weight::Node);
     let one_message = "<queued-messages><max-queue-size>1</max-queue-size>\
         <strategy>reject</strategy><grace-period>0</grace-period></queued-messages>";
@@ -284,7 +284,9 @@ async fn a_limit_on_queues_holds_an_mqtt_3_message_back_even_if_it_cannot_be_ret
                         ..publish("r/0", &payload, qos)
                     };
                     publisher.start_publish(packet).await.unwrap();
-                    wait_gauge(&node, WAITING, 1);
+                    wait::until("the publisher waits", SOON, || {
+                        (node.metric(WAITING) > 0.0).then_some(())
+                    });
                     publisher.ping().await;
                     assert_eq!(publisher.session.unacknowledged(), 1, "{qos:?} {retain}");
                     publisher.reset();

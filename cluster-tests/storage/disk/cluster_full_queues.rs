@@ -16,7 +16,7 @@ use crate::mqtt::expiry::wall_clock::WallClock;
 use crate::storage::queues::default_trio;
 
 const READINGS: usize = 3_000;
-const WAITING: &str = "troupemq_publishers_waiting_for_room";
+const WAITING: &str = "com_hivemq_overload_protection_clients_backpressure_active";
 /// The counter of refusals for one full queue, in contrast to those for the whole disk.
 const REFUSALS: &str = "troupemq_queue_full_refusals_total";
 
@@ -56,7 +56,7 @@ async fn others_are_served(trio: &Trio, (full_id, full_topic): (&str, &str), len
         let id = stopped.start_publish(packet).await.unwrap().unwrap();
         while stopped.session.unacknowledged() > 0 {
             stopped.ping().await;
-            if trio.nodes[0].metric(WAITING) == 1.0 {
+            if trio.nodes[0].metric(WAITING) > 0.0 {
                 return Some(id);
             }
         }
