@@ -89,8 +89,8 @@ impl Default for KubeMqSettings {
                 packet_size_max_bytes: 4 * 1024 * 1024,
                 receive_maximum: 1024,
                 inflight_max: 8192,
-                session_expiry_max_s: 3600,
-                message_expiry_max_s: 86_400,
+                session_expiry_max_s: u32::MAX,
+                message_expiry_max_s: u32::MAX,
                 qos_max: QoS::ExactlyOnce,
             },
             channels: ChannelLimits::default(),
@@ -199,7 +199,7 @@ fn mqtt_rules(defaults: &KubeMqSettings) -> Vec<Rule> {
         Rule::number(
             "capabilities/max-session-expiry-seconds",
             0..=U32_MAX,
-            "The longest Session Expiry Interval.",
+            "The longest Session Expiry Interval. 4,294,967,295 allows sessions that never expire.",
         )
         .default(own.session_expiry_max_s)
         .unit("s"),
@@ -314,9 +314,9 @@ fn channel_rules(limits: &ChannelLimits) -> Vec<Rule> {
         Rule::number(
             "queues/max-receive-count",
             1..=I32_MAX,
-            "The highest receive limit of a message, and the default.",
+            "The most deliveries of a message. A sender can set fewer.",
         )
-        .default(limits.receive_count_max),
+        .if_absent("no limit; 1024 with a dead-letter queue"),
         seconds(
             "queues/max-wait-timeout-seconds",
             limits.wait_max_s,
@@ -389,7 +389,7 @@ fn read_channels(kubemq: &View<'_>) -> ChannelLimits {
         wait_max_s: queues.get("max-wait-timeout-seconds"),
         expiration_max_s: queues.get("max-expiration-seconds"),
         delay_max_s: queues.get("max-delay-seconds"),
-        receive_count_max: queues.get("max-receive-count"),
+        receive_count_max: queues.optional("max-receive-count"),
         visibility_max_s: queues.get("max-visibility-seconds"),
     }
 }
@@ -484,6 +484,23 @@ mod tests {
             format!("{:?}", parse("<kubemq/>").unwrap()),
             format!("{:?}", KubeMqSettings::default())
         );
+    }
+
+    #[test]
+    fn only_explicit_values_end_acknowledged_messages() {
+        let limits = |section: &str| {
+            let settings = parse(section).unwrap();
+            (
+                settings.capabilities.session_expiry_max_s,
+                settings.capabilities.message_expiry_max_s,
+                settings.channels.receive_count_max,
+            )
+        };
+        assert_eq!(limits("<kubemq/>"), (u32::MAX, u32::MAX, None));
+        let explicit = "<kubemq><capabilities><max-session-expiry-seconds>3600</max-session-expiry-seconds>\
+            <max-message-expiry-seconds>60</max-message-expiry-seconds></capabilities>\
+            <queues><max-receive-count>7</max-receive-count></queues></kubemq>";
+        assert_eq!(limits(explicit), (3600, 60, Some(7)));
     }
 
     #[test]

@@ -353,6 +353,29 @@ async fn an_event_has_the_lower_qos_of_its_publisher_and_its_subscription() {
 }
 
 #[tokio::test]
+async fn a_long_session_is_granted_and_a_job_that_is_rejected_again_and_again_slows_down() {
+    let _permit = acquire(Weight::Node);
+    let node = single("");
+    let options = Options::v5("worker").persistent().expiry(86_400).manual_ack();
+    let mut worker = Client::connect(grammar_address(&node), &options).await;
+    let granted = &worker.connack.as_ref().expect("CONNACK").properties;
+    assert_eq!(granted.session_expiry_interval.unwrap_or(86_400), 86_400);
+    worker.subscribe("$share/g/queues/jobs", QOS1).await;
+    let mut sender = v5(&node, "sender").await;
+    let started = Instant::now();
+    sender.publish("queues/jobs", b"job", QOS1).await;
+    for _ in 0..6 {
+        let id = worker.message().await.packet_id.expect("QoS 1");
+        let refused = Packet::Puback(PublishAck::new(id, ReasonCode::UnspecifiedError));
+        worker.send(&refused).await.expect("an open connection");
+    }
+    assert_eq!(worker.text().await, "job");
+    // The delays add up to 100 + 200 + 400 + 800 ms.
+    let elapsed = started.elapsed();
+    assert!(elapsed.as_millis() >= 1_400, "{elapsed:?}");
+}
+
+#[tokio::test]
 async fn all_groups_share_one_pool_and_unacknowledged_messages_go_to_another_consumer() {
     let _permit = acquire(Weight::Node);
     let node = single("<queue-ack-timeout-seconds>2</queue-ack-timeout-seconds>");

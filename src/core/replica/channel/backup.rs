@@ -164,7 +164,7 @@ fn export(
         message.header.sequence = sequence;
         message.receives = receives;
         match place {
-            Place::Waiting => {}
+            Place::Waiting | Place::Retrying { .. } => {}
             // The delivery may never have been processed, so it must not be the last one.
             Place::Leased(..) => message.receives = receives.saturating_sub(1),
             Place::Lost => return None,
@@ -310,6 +310,7 @@ impl ChannelTable {
                 .waiting
                 .values()
                 .chain(queue.delayed.values())
+                .chain(queue.retries.values())
                 .chain(leased)
                 .chain(leaving)
                 .copied()

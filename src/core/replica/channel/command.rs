@@ -95,7 +95,8 @@ pub enum ChannelCommand {
         owner: u64,
         visibility_ms: u64,
     },
-    /// Removes a batch of the waiting messages with a sequence below `before`. Outcome: `Purged`.
+    /// Removes a batch of the messages below the sequence `before` that wait for a receiver or a
+    /// retry. Outcome: `Purged`.
     Purge { name: ByteString, before: u64 },
     /// Adds a message that another queue transfers.
     Accept(AcceptCommand),
@@ -158,7 +159,8 @@ pub struct ReceiveCommand {
 }
 
 /// What becomes of a leased message. One that would return after its last allowed delivery goes to
-/// its dead-letter queue instead, or is discarded.
+/// its dead-letter queue instead, or is discarded. After several deliveries, `Reject` and `Return`
+/// take effect with a delay (`retry`).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Settlement {
     /// Removes it.

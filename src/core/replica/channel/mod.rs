@@ -23,6 +23,7 @@ mod position_backup;
 mod queue;
 mod read;
 mod record;
+mod retry;
 mod session_position;
 mod staged;
 mod table;

@@ -1,5 +1,5 @@
 //! A queue channel. Each message is in exactly one place: delayed, waiting, leased to one receiver,
-//! lost and not yet reported, or in transfer to another queue.
+//! in the delay before a retry, lost and not yet reported, or in transfer to another queue.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -13,6 +13,7 @@ use super::command::{
 use super::maintenance::STEP_MESSAGES;
 use super::message::{Content, Header, StoredMessage, Traffic};
 use super::record::Place;
+use super::retry::Retries;
 use super::table::Edit;
 use crate::fault_injection::{ChannelFault, is_channel_fault};
 use crate::replica::ids::NodeId;
@@ -29,6 +30,7 @@ pub(crate) struct Queue {
     pub expiring: BTreeSet<(u64, u64)>,
     /// By release time and number.
     pub delayed: BTreeMap<(u64, u64), Entry>,
+    pub(super) retries: Retries,
     /// Expired and discarded messages by number, until they are reported.
     pub lost: BTreeMap<u64, Entry>,
     pub leases: BTreeMap<HolderId, Lease>,
@@ -134,7 +136,8 @@ impl Queue {
     /// The messages that end with the queue. Its transfers continue.
     pub(crate) fn own_messages(&self) -> u64 {
         let leased: usize = self.leases.values().map(|lease| lease.entries.len()).sum();
-        (self.waiting.len() + self.delayed.len() + self.lost.len() + leased) as u64
+        (self.waiting.len() + self.delayed.len() + self.retries.len() + self.lost.len() + leased)
+            as u64
     }
 
     pub(super) fn count_in(&mut self, entry: &Entry) {
@@ -204,6 +207,7 @@ impl Queue {
             (!self.lost.is_empty()).then_some(0),
             self.expiring.first().map(|(at_ms, _)| *at_ms),
             self.delayed.first_key_value().map(|((at_ms, _), _)| *at_ms),
+            self.retries.first_key_value().map(|((at_ms, _), _)| *at_ms),
             self.deadlines.first().map(|(at_ms, _)| *at_ms),
         ];
         times.into_iter().flatten().min()
@@ -213,6 +217,7 @@ impl Queue {
     pub(super) fn has_own_messages(&self) -> bool {
         !(self.waiting.is_empty()
             && self.delayed.is_empty()
+            && self.retries.is_empty()
             && self.lost.is_empty()
             && self.leases.is_empty())
     }
@@ -384,10 +389,10 @@ impl Edit<'_> {
                 if !entry.is_exhausted() {
                     entry.sequence = self.take_sequence();
                 }
-                self.put_back(entry);
+                self.retry(entry);
             }
             Settlement::Requeue(target) => self.transfer(entry, Some(target.clone())),
-            Settlement::Return => self.put_back(entry),
+            Settlement::Return => self.retry(entry),
             Settlement::Release => {
                 entry.receives = entry.receives.saturating_sub(1);
                 self.put_back(entry);
@@ -431,17 +436,21 @@ impl Edit<'_> {
     pub(super) fn purge(&mut self, before: u64) -> ChannelOutcome {
         let before = before.min(self.head.next_sequence);
         self.head.last_activity_ms = self.now_ms;
-        let mut messages = 0;
+        let unfinished = |messages| ChannelOutcome::Purged {
+            messages,
+            rest_before: Some(before),
+        };
+        let mut messages = self.purge_retries(before, LEASE_MESSAGES_MAX as usize);
+        if messages == u64::from(LEASE_MESSAGES_MAX) {
+            return unfinished(messages);
+        }
         while let Some(entry) = self
             .queue
             .first_waiting()
             .filter(|entry| entry.sequence < before)
         {
             if messages == u64::from(LEASE_MESSAGES_MAX) {
-                return ChannelOutcome::Purged {
-                    messages,
-                    rest_before: Some(before),
-                };
+                return unfinished(messages);
             }
             self.queue.take_waiting(entry.sequence);
             self.remove_entry(entry);
@@ -490,6 +499,7 @@ impl Edit<'_> {
             let sequence = self.take_sequence();
             self.put_back(Entry { sequence, ..entry });
         }
+        self.release_retries();
     }
 
     /// Removes one step of a deleted queue's messages. Its transfers continue.
@@ -503,6 +513,7 @@ impl Edit<'_> {
                     .and_then(|entry| queue.take_waiting(entry.sequence)),
             );
             entries.extend(queue.delayed.pop_first().map(|(_, entry)| entry));
+            entries.extend(queue.retries.pop_first().map(|(_, entry)| entry));
             entries.extend(queue.lost.pop_first().map(|(_, entry)| entry));
             let lease = queue
                 .leases

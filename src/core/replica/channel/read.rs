@@ -27,6 +27,7 @@ pub struct ChannelSummary {
     /// The last sequence that was assigned.
     pub last_sequence: u64,
     pub waiting: u64,
+    /// By their senders, or before a retry.
     pub delayed: u64,
     pub leased: u64,
     pub expired: u64,
@@ -193,7 +194,7 @@ impl Channel {
                 .unwrap_or(0),
             last_sequence: head.next_sequence - 1,
             waiting: queue.waiting.len() as u64,
-            delayed: queue.delayed.len() as u64,
+            delayed: (queue.delayed.len() + queue.retries.len()) as u64,
             leased: queue
                 .leases
                 .values()

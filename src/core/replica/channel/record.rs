@@ -37,6 +37,10 @@ pub(super) enum Place {
         number: u64,
         target: Option<ByteString>,
     },
+    /// It waits again from this time. Since `since::RETRY_DELAYS`.
+    Retrying {
+        at_ms: u64,
+    },
 }
 
 /// The values of the records that are not on disk yet, by channel and number. During loading,
@@ -172,7 +176,10 @@ impl ChannelTable {
                     .map(move |entry| (entry, Place::Leased(*holder, lease.terms)))
             });
             let lost = queue.lost.values().map(|entry| (entry, Place::Lost));
+            let retries = (queue.retries.iter())
+                .map(|(&(at_ms, _), entry)| (entry, Place::Retrying { at_ms }));
             waiting
+                .chain(retries)
                 .chain(leased)
                 .chain(lost)
                 .map(move |(entry, place)| (*id, entry, place))
@@ -243,6 +250,9 @@ impl ChannelTable {
                 .or_insert_with(|| Lease::new(terms))
                 .entries
                 .push_back(entry),
+            Place::Retrying { at_ms } => {
+                queue.retries.insert((at_ms, number), entry);
+            }
             Place::Lost => {
                 queue.lost.insert(number, entry);
             }

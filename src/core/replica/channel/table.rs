@@ -21,6 +21,7 @@ use crate::replica::due::{DueKey, DueTimes};
 use crate::replica::footprint::{CHANNEL_BYTES, CHANNEL_ENTRY_BYTES, CHANNEL_GROUP_BYTES};
 use crate::replica::ids::{Incarnation, NodeId, ShardId};
 use crate::replica::records::{ChannelId, ChannelRecord, DirtyRecords};
+use crate::replica::rules::Rules;
 use crate::replica::sessions::Sessions;
 
 /// All channels of a shard.
@@ -117,12 +118,14 @@ pub(crate) struct ChannelUpdate<'a> {
     pub now_ms: u64,
     /// See `State::limit_factor`.
     pub limit_factor: usize,
+    pub rules: Rules,
 }
 
 /// One channel during a change. Its methods are in the modules of the patterns.
 pub(super) struct Edit<'a> {
     pub id: ChannelId,
     pub now_ms: u64,
+    pub rules: Rules,
     pub head: &'a mut ChannelHead,
     pub log: &'a mut Log,
     pub queue: &'a mut Queue,
@@ -303,6 +306,7 @@ impl ChannelUpdate<'_> {
         let result = change(&mut Edit {
             id,
             now_ms,
+            rules: self.rules,
             head,
             log,
             queue,

@@ -1,6 +1,7 @@
 //! Channels on one shard. After each command, the state must survive a reload from its records.
 
 mod durable;
+mod retry;
 
 use std::assert_matches;
 use std::sync::Arc;
@@ -844,6 +845,8 @@ proptest! {
                 restarts,
                 ..Rig::new()
             };
+            let version = crate::replica::since::RETRY_DELAYS;
+            rig.apply(LEADER, Command::Configure { version, grace_s: 0 });
             let mut sent = 0;
             let mut gone = 0;
             let mut leases = Vec::new();

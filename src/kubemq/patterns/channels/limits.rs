@@ -6,7 +6,7 @@ use troupemq_core::replica::channel::{Capacity, LEASE_MESSAGES_MAX, Retention};
 pub(crate) const MESSAGE_BYTES_CEILING: usize = 16 * 1024 * 1024;
 
 /// The limits that a node applies to the operations that it receives. The defaults are KubeMQ's,
-/// where it has one.
+/// where it has one, except that no number of receives discards a message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ChannelLimits {
     /// The channels of each pattern, in the whole cluster.
@@ -27,8 +27,8 @@ pub struct ChannelLimits {
     pub wait_max_s: u32,
     pub expiration_max_s: u32,
     pub delay_max_s: u32,
-    /// Also the receive count of a message that sets none.
-    pub receive_count_max: u32,
+    /// Also the receive count of a message that sets none. `None` means unlimited.
+    pub receive_count_max: Option<u32>,
     pub visibility_max_s: u32,
 }
 
@@ -47,7 +47,7 @@ impl Default for ChannelLimits {
             wait_max_s: 3_600,
             expiration_max_s: 43_200,
             delay_max_s: 43_200,
-            receive_count_max: 1024,
+            receive_count_max: None,
             visibility_max_s: 43_200,
         }
     }

@@ -7,13 +7,17 @@ use troupemq_core::replica::channel::{ChannelMessage, Content, Delivery};
 
 use crate::patterns::channels::{ChannelError, ChannelLimits, Result};
 
+/// The deliveries of a message that names a dead-letter queue, if neither it nor the node has a
+/// limit. It is KubeMQ's default.
+const RECEIVES_BEFORE_DEAD_LETTER: u32 = 1024;
+
 /// The sender's rules for a message, with the types of KubeMQ's `QueueMessagePolicy`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Policy {
     /// Counted from the end of the delay.
     pub expiration_s: i32,
     pub delay_s: i32,
-    /// The number of deliveries. 0 stands for the node's limit.
+    /// The number of deliveries. 0 stands for the node's limit, if it has one.
     pub receive_count_max: i32,
     /// The queue that gets the message after its last delivery. If empty, it is discarded.
     pub dead_letter_queue: ByteString,
@@ -34,14 +38,14 @@ impl Policy {
         )?;
         let receives = within(
             self.receive_count_max,
-            limits.receive_count_max,
+            limits.receive_count_max.unwrap_or(u32::MAX),
             ChannelError::InvalidReceiveCount,
         )?;
         let delay_s = within(self.delay_s, limits.delay_max_s, ChannelError::InvalidDelay)?;
-        let receives_max = if receives == 0 {
-            limits.receive_count_max
-        } else {
-            receives
+        let receives_max = match (receives, limits.receive_count_max) {
+            (0, Some(limit)) => limit,
+            (0, None) if !self.dead_letter_queue.is_empty() => RECEIVES_BEFORE_DEAD_LETTER,
+            _ => receives,
         };
         Ok(Delivery {
             expiration_s,
@@ -121,13 +125,38 @@ mod tests {
                 .map(|delivery| delivery.receives_max)
         };
         assert_eq!(
-            [check(0, 0, 0), check(43_200, 43_200, 3)],
-            [Ok(1024), Ok(3)]
+            [check(0, 0, 0), check(43_200, 43_200, 5_000)],
+            [Ok(0), Ok(5_000)]
         );
+        assert_eq!(check(0, 0, -1), Err(ChannelError::InvalidReceiveCount));
         for bad in [-1, 43_201] {
             assert_eq!(check(bad, 0, 0), Err(ChannelError::InvalidExpiration));
             assert_eq!(check(0, bad, 0), Err(ChannelError::InvalidDelay));
-            assert_eq!(check(0, 0, bad), Err(ChannelError::InvalidReceiveCount));
+        }
+    }
+
+    #[test]
+    fn deliveries_are_limited_only_by_a_setting_a_policy_or_a_dead_letter_queue() {
+        for (limit, asked, dead_letter_queue, expected) in [
+            (None, 0, "", Ok(0)),
+            (None, 0, "dead", Ok(1024)),
+            (None, 3, "dead", Ok(3)),
+            (Some(5), 0, "", Ok(5)),
+            (Some(5), 0, "dead", Ok(5)),
+            (Some(5), 3, "", Ok(3)),
+            (Some(5), 6, "", Err(ChannelError::InvalidReceiveCount)),
+        ] {
+            let limits = ChannelLimits {
+                receive_count_max: limit,
+                ..ChannelLimits::default()
+            };
+            let policy = Policy {
+                receive_count_max: asked,
+                dead_letter_queue: dead_letter_queue.into(),
+                ..Policy::default()
+            };
+            let delivery = policy.to_delivery(&limits);
+            assert_eq!(delivery.map(|it| it.receives_max), expected, "{policy:?}");
         }
     }
 }
