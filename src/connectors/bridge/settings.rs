@@ -261,7 +261,7 @@ fn remote_rules(base: &str) -> Vec<Rule> {
             0..=U32_MAX,
             "How long an MQTT 5 broker queues messages for an absent bridge.",
         )
-        .default(3600)
+        .if_absent("4294967295, which never expires; 0 with `clean-start`")
         .unit("s")
         .hivemq(),
         Rule::number(&at("mqtt/keep-alive"), 0..=65_535, "The Keep Alive.")
@@ -489,6 +489,11 @@ fn remote(view: &View<'_>) -> Remote {
             websocket.word("subprotocol").unwrap_or_default().to_owned(),
         )
     });
+    let clean_start = view.flag("mqtt/clean-start");
+    // With a clean start, the bridge would discard whatever the remote broker had kept.
+    let session_expiry_s = view
+        .optional("mqtt/session-expiry")
+        .unwrap_or(if clean_start { 0 } else { u32::MAX });
     Remote {
         addresses: statics.iter().filter_map(address).collect(),
         tls: ClientTls::read(&view.at("tls")),
@@ -496,8 +501,8 @@ fn remote(view: &View<'_>) -> Remote {
         websocket,
         version,
         try_private: view.flag("mqtt/try-private"),
-        clean_start: view.flag("mqtt/clean-start"),
-        session_expiry_s: view.get("mqtt/session-expiry"),
+        clean_start,
+        session_expiry_s,
         keep_alive_s: view.get("mqtt/keep-alive"),
         max_packet_size: view.optional("mqtt/max-packet-size"),
         client_id: login.optional("client-identifier"),

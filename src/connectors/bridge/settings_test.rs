@@ -56,6 +56,19 @@ fn by_default_a_bridge_publishes_with_mqtt_5_and_keeps_its_session() {
 }
 
 #[test]
+fn the_remote_session_never_expires_unless_the_file_says_so() {
+    for (mqtt, expected) in [
+        ("", u32::MAX),
+        ("<session-expiry>3600</session-expiry>", 3600),
+        ("<clean-start>true</clean-start>", 0),
+    ] {
+        let remote = format!("<mqtt>{mqtt}</mqtt>");
+        let loaded = load(&bridge(&remote, "<filter>a/#</filter>")).unwrap();
+        assert_eq!(loaded[0].remote.session_expiry_s, expected, "{mqtt}");
+    }
+}
+
+#[test]
 fn prefixes_without_a_filter_are_whole_topics() {
     let loaded = load(&bridge(
         "",
