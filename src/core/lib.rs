@@ -21,6 +21,7 @@ pub mod bounded_cache;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod draw;
 pub mod fault_injection;
+pub mod forecast;
 pub mod lazy_box;
 pub mod queue;
 pub mod replica;
