@@ -127,6 +127,11 @@ fn the_memory_alerts_fire_early_and_at_the_mark() {
 }
 
 #[test]
+fn the_queue_alerts_name_the_queue_early_and_one_burst_of_drops_fires() {
+    passes_rule_tests("queue_alerts_test.yml");
+}
+
+#[test]
 fn a_missing_target_is_critical_and_a_rolling_restart_is_not() {
     passes_rule_tests("quorum_alert_test.yml");
 }

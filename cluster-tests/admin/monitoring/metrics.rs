@@ -52,6 +52,9 @@ const OPTIONAL: &[&str] = &[
     "troupemq_http_authorization_",
 ];
 
+/// Only a growing queue has this series. `admin::console::queue_forecast` checks it.
+pub(crate) const FORECAST: &str = "troupemq_queue_full_in_seconds";
+
 /// If set, the rule files are written instead of compared. `make alert-rules` sets it.
 const WRITE: &str = "TROUPEMQ_WRITE_ALERT_RULES";
 
@@ -77,7 +80,7 @@ pub(crate) fn unknown<'a>(named: &BTreeSet<&'a str>, served: &BTreeSet<&str>) ->
     named
         .iter()
         .copied()
-        .filter(|name| !is_served(name) && !is_optional(name))
+        .filter(|name| !is_served(name) && !is_optional(name) && *name != FORECAST)
         .collect()
 }
 

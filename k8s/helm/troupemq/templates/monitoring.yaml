@@ -144,19 +144,30 @@ spec:
           annotations:
             summary: "Disk flushes on {{ `{{ $labels.pod }}` }} average more than 50 ms"
             description: "Acknowledgements of stored messages wait for a flush. The disk is slow or overloaded."
+        - alert: TroupeMQQueueFullInDays
+          expr: min by (kind, queue, command) (troupemq_queue_full_in_seconds{{ $of }}) <= 7 * 24 * 3600
+          for: 5m
+          labels: {severity: warning}
+          annotations:
+            summary: "The queue of {{ `{{ $labels.queue }}` }} will be full in {{ `{{ $value | humanizeDuration }}` }}"
+            description: "Its publishers then wait or are refused. Let its receiver catch up, add space, or delete its messages with: {{ `{{ $labels.command }}` }}"
+        - alert: TroupeMQQueueFullInHours
+          expr: min by (kind, queue, command) (troupemq_queue_full_in_seconds{{ $of }}) <= 6 * 3600
+          labels: {severity: critical}
+          annotations:
+            summary: "The queue of {{ `{{ $labels.queue }}` }} is full, or will be in {{ `{{ $value | humanizeDuration }}` }}"
+            description: "The publishers of a full queue wait or are refused. Let its receiver catch up, add space, or delete its messages with: {{ `{{ $labels.command }}` }}"
         - alert: TroupeMQQueuesNearlyFull
           expr: sum(troupemq_queues_nearly_full{{ $of }}) > 0
-          for: 5m
           labels: {severity: warning}
           annotations:
-            summary: "Queues are at least 80% full"
+            summary: "Queues have reached 80% of their limits"
             description: "`troupemq queues` lists them. A full queue drops messages according to its strategy and reports them on $dropped."
         - alert: TroupeMQMessagesDropped
-          expr: sum(rate(com_hivemq_messages_dropped_count{{ $of }}[5m])) > 0
-          for: 5m
+          expr: sum(increase(com_hivemq_messages_dropped_count{{ $of }}[10m])) > 0
           labels: {severity: warning}
           annotations:
-            summary: "Messages have been dropped for five minutes"
+            summary: "Messages were dropped in the last ten minutes"
             description: "The com_hivemq_messages_dropped_* counters give the reason, and $dropped/# gives the messages."
         - alert: TroupeMQOverloaded
           expr: com_hivemq_overload_protection_level{{ $of }} >= 6
@@ -213,15 +224,14 @@ spec:
             summary: "The connector {{ `{{ $labels.connector }}` }} is more than five minutes behind"
             description: "The other system is away, or slower than the publishers."
         - alert: TroupeMQConnectorQueueNearlyFull
-          expr: max by (connector) (troupemq_connector_backlog_messages{{ $of }} / troupemq_connector_backlog_limit_messages{{ $of }}) > 0.8
+          expr: max by (connector) (troupemq_connector_backlog_messages{{ $of }} / (troupemq_connector_backlog_limit_messages{{ $of }} > 0)) > 0.8
           for: 1m
           labels: {severity: critical}
           annotations:
             summary: "The queue of the connector {{ `{{ $labels.connector }}` }} is at least 80% full"
             description: "A full queue drops messages and reports them on $dropped. Restore the other system, or raise the limit."
         - alert: TroupeMQSseDropsMessages
-          expr: sum by (reason) (rate(troupemq_sse_dropped_total{{ $of }}[5m])) > 0
-          for: 10m
+          expr: sum by (reason) (increase(troupemq_sse_dropped_total{{ $of }}[10m])) > 0
           labels: {severity: warning}
           annotations:
             summary: "SSE streams are missing messages ({{ `{{ $labels.reason }}` }})"
