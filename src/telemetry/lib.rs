@@ -22,6 +22,7 @@ pub mod cpu_throttling;
 pub mod damage_metrics;
 pub(crate) mod delay_metrics;
 pub(crate) mod disk_metrics;
+mod forecast_metrics;
 mod distribution;
 pub mod event_log;
 pub mod histogram;

@@ -8,6 +8,7 @@ use prometheus::{IntCounterVec, IntGauge, Opts, Registry, TextEncoder};
 use super::addon_counter::AddonCounter;
 use super::damage_metrics::DamageMetrics;
 use super::disk_metrics::DiskMetrics;
+use super::forecast_metrics::ForecastMetrics;
 use super::histogram::Histogram;
 use super::hivemq::HiveMqMetrics;
 use super::memory_metrics::MemoryMetrics;
@@ -41,6 +42,7 @@ pub struct Metrics {
     pub memory: MemoryMetrics,
     /// `troupemq_disk_*` metrics.
     pub disk: DiskMetrics,
+    pub forecasts: ForecastMetrics,
     pub damage: DamageMetrics,
     pub refusals: RefusalMetrics,
     /// Dead messages without the broker's own events, as the console counts them. Only the status
@@ -96,6 +98,7 @@ impl Metrics {
             vitals: NodeMetrics::register(&registry)?,
             memory: MemoryMetrics::register(&registry)?,
             disk: DiskMetrics::register(&registry)?,
+            forecasts: ForecastMetrics::register(&registry)?,
             damage: DamageMetrics::register(&registry)?,
             refusals: RefusalMetrics::register(&registry)?,
             dead_without_events: 0.into(),

@@ -5,6 +5,7 @@ mod admin_socket;
 mod authentication;
 mod commands;
 pub(crate) mod disk;
+mod forecast;
 mod health;
 #[cfg(test)]
 mod in_process_test;

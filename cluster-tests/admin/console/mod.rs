@@ -6,6 +6,7 @@ mod cluster_events;
 mod commands;
 mod live;
 mod mistakes;
+mod queue_forecast;
 mod quick_start;
 mod records;
 mod statements;

@@ -2,6 +2,7 @@
 //! need.
 
 mod events;
+mod forecasts;
 mod history;
 mod live;
 mod overview;

@@ -41,7 +41,7 @@ pub fn dead_letter_queue(connector: &str) -> String {
 }
 
 /// The inverse of [`dead_letter_queue`].
-pub(super) fn connector_of(queue: &str) -> Option<&str> {
+pub fn connector_of(queue: &str) -> Option<&str> {
     queue.strip_suffix(SUFFIX)
 }
 

@@ -34,7 +34,7 @@ mod sink;
 mod status;
 mod writes;
 
-pub use dead_letters::dead_letter_queue;
+pub use dead_letters::{connector_of, dead_letter_queue};
 pub use description::{DeadLetters, Description, Replayed};
 pub use durable::{Consumer, ConsumerSpec, SpecError};
 pub use left_out::LeftOut;

@@ -16,7 +16,7 @@ use super::disk::DiskMonitor;
 use super::health::NodeHealth;
 use super::sample::Sampler;
 use super::services::{self, Parts};
-use super::{Broker, BrokerError, ClusterRuntime, StartOptions, restart, settings};
+use super::{Broker, BrokerError, ClusterRuntime, StartOptions, forecast, restart, settings};
 use crate::actor::ServerContext;
 use crate::actor::auth::{credentials_reload, jwt_reload};
 use crate::actor::context::resources::Resources;
@@ -97,6 +97,9 @@ impl<'a> Startup<'a> {
         let cluster = self.start_cluster(&node, &storage, &runtime).await?;
         let disk = start_disk_monitor(&node, &storage, &runtime).await;
         drop(runtime.spawn(memory::monitor::start(Arc::clone(&node))));
+        let history = (self.settings.persistence == PersistenceMode::File)
+            .then(|| forecast::file_in(self.data));
+        drop(runtime.spawn(forecast::run(Arc::clone(&node), cluster.clone(), history)));
         let health = Arc::new(NodeHealth::new(client.clone(), cluster.clone(), disk));
         let sampler = Arc::new(Sampler::new(Arc::clone(&node), Arc::clone(&storage)));
         let (left_sender, left) = tokio::sync::watch::channel(false);

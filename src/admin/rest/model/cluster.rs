@@ -10,7 +10,7 @@ use troupemq_server::actor::context::ServerContext;
 use troupemq_server::actor::control::flush_times;
 use utoipa::ToSchema;
 
-use super::MemoryReport;
+use super::{MemoryReport, QueueForecast};
 
 /// The cluster as one node sees it.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
@@ -43,6 +43,9 @@ pub struct StatusReport {
     /// The version of the data formats and features that the cluster uses.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cluster_version: Option<u16>,
+    /// The stored queues that are full or will be, earliest first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub queue_forecasts: Vec<QueueForecast>,
 }
 
 /// A condition that the node is waiting for.
@@ -108,6 +111,7 @@ impl StatusReport {
             memory: MemoryReport::by_member(node),
             delays: Delays::by_member(node),
             cluster_version: node.cluster().map(Cluster::cluster_version),
+            queue_forecasts: QueueForecast::all(node),
             ..self
         }
     }

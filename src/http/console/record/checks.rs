@@ -164,7 +164,8 @@ impl QueueScan {
         let is_full = |queue: &Queue, head: &QueueHead| {
             queue.is_nearly_full(head) || queue.bytes() >= nearly_bytes
         };
-        if self.after.is_none() {
+        // An unlimited queue has a forecast instead.
+        if self.after.is_none() && !state.has_unlimited_queues() {
             let groups = state.groups().filter(|(id, it)| {
                 !consumer::is_internal(&id.share) && is_full(&it.queue, &it.queue_head)
             });
@@ -179,6 +180,7 @@ impl QueueScan {
             last = Some(&session.client);
             if !consumer::is_internal(&session.client)
                 && is_full(&session.queue, &session.queue_head)
+                && !state.is_session_unlimited(&session.client)
             {
                 let owner = QueueOwner::Session(session.client.clone());
                 self.full

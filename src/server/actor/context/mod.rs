@@ -30,6 +30,7 @@ use std::time::Duration;
 
 use actix_rt::ArbiterHandle;
 use parking_lot::{Mutex, RwLock};
+use troupemq_core::forecast::Forecast;
 
 use crate::actor::auth::AuthService;
 use crate::actor::auth::state::bridged_topics::BridgedTopics;
@@ -144,6 +145,8 @@ pub struct ServerContext {
     pub incomplete: Arc<ReadBudget>,
     /// Admits the messages that are written to disk.
     pub disk: DiskBudget,
+    /// The stored queues that are full or will be, earliest first.
+    pub queue_forecasts: RwLock<Vec<Forecast>>,
     /// QoS 0 messages that are buffered on unwritable sockets.
     pub unflushed_qos0: AtomicUsize,
     /// `None` if reads are not throttled.
@@ -214,6 +217,7 @@ impl ServerContext {
             load: Load::default(),
             qos0_bytes: AtomicUsize::new(0),
             disk: DiskBudget::default(),
+            queue_forecasts: RwLock::default(),
             unflushed_qos0: AtomicUsize::new(0),
             connections: AtomicU64::new(0),
             connection_permits: AtomicU64::new(0),

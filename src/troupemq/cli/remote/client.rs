@@ -330,6 +330,7 @@ fn details(client: ClientDetails) -> String {
     let limit = client
         .restrictions
         .as_ref()
+        .filter(|limits| limits.max_queue_size > 0)
         .map(|limits| format!(" of {}", limits.max_queue_size))
         .unwrap_or_default();
     let expiry = match client.session_expiry_interval {

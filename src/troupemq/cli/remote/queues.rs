@@ -3,11 +3,14 @@
 use std::process::ExitCode;
 
 use clap::Args;
-use troupemq_admin::rest::model::QueueItem;
+use indicatif::BinaryBytes;
+use reqwest::Method;
+use troupemq_admin::rest::model::{QueueForecast, QueueItem, QueueList};
+use troupemq_core::forecast::rounded;
 
 use super::api::{ApiArgs, parse};
 use super::target::{DataDirectory, Target, url_or_data};
-use super::{Error, exit_code, output};
+use super::{Error, exit_code, output, write_line};
 
 const QUEUES_MAX: usize = 1_000;
 
@@ -35,7 +38,9 @@ Examples:
   troupemq queues --data /var/lib/troupemq --top 5
 
 Shows the length and limit of the queues in the whole cluster. Sessions appear by \
-client ID, shared subscriptions as $share/name/filter. The percentage refers to the limit that a queue is nearest to.
+client ID, shared subscriptions as $share/name/filter. The percentage refers to the limit that a queue is nearest to, or to the room that is left.
+
+A queue that is full or grows steadily is also listed with the time at which it will be full, and with the command that deletes its messages.
 
 Exit status: 0 success, 1 no response from the node, 2 usage error.";
 
@@ -48,10 +53,36 @@ fn list(arguments: &QueuesArgs) -> Result<(), Error> {
         .check_option("--json", arguments.json)?
         .connect()?;
     let top = arguments.top.clamp(1, QUEUES_MAX);
-    let found = api.list("mqtt/queues", &[("limit", top.to_string())], Some(top))?;
-    output::print(arguments.json, &found, || {
-        Ok(describe(&parse::<Vec<_>>(&found["items"])?))
-    })
+    let request = api.request(Method::GET, "mqtt/queues");
+    let found = api.json(request.query(&[("limit", top)]))?;
+    let list: QueueList = parse(&found)?;
+    for node in &list.missing_nodes {
+        let node = output::visible(node);
+        let warning = format!("troupemq: node {node} did not answer, so its items are missing");
+        write_line(&mut std::io::stderr(), warning);
+    }
+    output::print(arguments.json, &found, || Ok(text(&list)))
+}
+
+fn text(list: &QueueList) -> String {
+    // A connector's queue has a forecast, but is no item.
+    let has_items = !list.items.is_empty() || list.forecasts.is_empty();
+    let items = has_items.then(|| describe(&list.items));
+    let forecasts = list.forecasts.iter().map(describe_forecast);
+    Vec::from_iter(items.into_iter().chain(forecasts)).join("\n\n")
+}
+
+fn describe_forecast(forecast: &QueueForecast) -> String {
+    let state = match forecast.full_in_seconds {
+        0 => "is full, so its publishers wait or are refused".to_owned(),
+        seconds => format!("will be full in about {}", rounded(seconds)),
+    };
+    format!(
+        "The queue of {} ({}) {state}. To delete its messages:\n  {}",
+        forecast.name.escape_debug(),
+        output::visible(&forecast.kind),
+        output::visible(&forecast.command)
+    )
 }
 
 fn describe(queues: &[QueueItem]) -> String {
@@ -73,14 +104,19 @@ fn describe(queues: &[QueueItem]) -> String {
         });
         let size = match node {
             Some(_) => format!("  ({bytes} bytes in memory)"),
+            None if *max_messages == 0 => format!("  ({} stored)", BinaryBytes(*bytes)),
             // Its byte limit is the nearer one.
-            None if *percent > *messages as u64 * 100 / max_messages.max(&1) => {
+            None if *percent > *messages as u64 * 100 / max_messages => {
                 format!("  ({bytes} bytes stored)")
             }
             None => String::new(),
         };
+        let limit = match max_messages {
+            0 => String::new(),
+            limit => format!(" of {limit}"),
+        };
         format!(
-            "{percent:>4} %  {messages} of {max_messages}  {}{size}{grace}",
+            "{percent:>4} %  {messages}{limit}  {}{size}{grace}",
             owner.escape_debug()
         )
     };
@@ -90,6 +126,19 @@ fn describe(queues: &[QueueItem]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_unlimited_queue_shows_its_size_and_a_forecast_its_command() {
+        let json = serde_json::json!({
+            "items": [{"owner": "old", "kind": "SESSION", "messages": 9, "maxMessages": 0, "bytes": 2048, "percent": 4}],
+            "forecasts": [{"kind": "session", "name": "old", "fullInSeconds": 260_000, "command": "troupemq client delete old"}],
+        });
+        assert_eq!(
+            text(&serde_json::from_value(json).unwrap()),
+            "   4 %  9  old  (2.00 KiB stored)\n\nThe queue of old (session) will be full in about 3 days. \
+             To delete its messages:\n  troupemq client delete old"
+        );
+    }
 
     #[test]
     fn a_stored_queue_shows_its_size_if_that_is_nearer_to_its_limit() {
