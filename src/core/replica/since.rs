@@ -40,6 +40,8 @@ pub(crate) const SINGLE_SHARD_LIMITS: u16 = 11;
 /// A publisher's user property cannot change the reason of a drop.
 pub(crate) const ESCAPED_DROP_DETAILS: u16 = 11;
 
+/// A message of a KubeMQ queue that returns again and again is delayed.
+pub(crate) const RETRY_DELAYS: u16 = 12;
 /// `Command::SetUnlimited`: stored queues can be without limits of their own.
 pub const UNLIMITED_QUEUES: u16 = 12;
 /// A cut-off awaits no clean session whose client id the broker has assigned.

@@ -207,6 +207,7 @@ impl State {
 
     pub(super) fn update_channels(&mut self) -> ChannelUpdate<'_> {
         let limit_factor = self.limit_factor();
+        let rules = self.rules;
         let Self {
             channels,
             sessions,
@@ -222,6 +223,7 @@ impl State {
             dirty,
             now_ms: head.last_at_ms,
             limit_factor,
+            rules,
         }
     }
 
