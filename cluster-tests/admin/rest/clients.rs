@@ -77,7 +77,7 @@ async fn any_node_shows_and_manages_a_client_of_another() {
     let connection = shown["client"]["connection"].as_object_mut().unwrap();
     assert!(connection.remove("counters").unwrap()["lastPacketAt"].is_string());
     let expected = json!({"id": id, "connected": true, "sessionExpiryInterval": 3600, "messageQueueSize": 0, "willPresent": true,
-        "restrictions": {"maxMessageSize": 5000, "maxQueueSize": 1000, "queuedMessageStrategy": "DISCARD"},
+        "restrictions": {"maxMessageSize": 5000, "maxQueueSize": 0, "queuedMessageStrategy": "DISCARD"},
         "connection": {"keepAlive": 45, "mqttVersion": "MQTTv5", "connectedNodeId": trio.nodes[2].name, "username": "ann",
             "cleanStart": false, "sourceIp": "127.0.0.1"}});
     assert_eq!(shown["client"], expected);

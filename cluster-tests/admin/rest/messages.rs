@@ -43,8 +43,8 @@ async fn a_stored_queue_is_read_from_disk_and_a_purge_outlasts_a_restart() {
     );
     let fullest = &api.json("mqtt/queues").await["items"][0];
     assert_eq!(
-        [&fullest["owner"], &fullest["messages"], &fullest["percent"]],
-        [&json!("away"), &json!(300), &json!(30)]
+        ["owner", "messages", "maxMessages"].map(|key| &fullest[key]),
+        [&json!("away"), &json!(300), &json!(0)]
     );
     assert_eq!(
         api.delete("mqtt/clients/away/queue").await,

@@ -9,6 +9,7 @@ use tokio::time::Instant;
 use troupemq_cluster::SubmitError;
 use troupemq_core::replica::{Command, Identity, Outcome, State, Subject};
 use troupemq_core::signal::ConnectionFacts;
+use troupemq_mqtt::SubscriptionFilter;
 
 use super::clients::{disconnected_at, sessions};
 use super::scan::{PAGE_BYTES_MAX, Scan};
@@ -29,6 +30,8 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 pub(crate) struct AbandonedSearch<'a> {
     pub(crate) offline_s: u32,
     pub(crate) pattern: &'a str,
+    /// A filter that the sessions must have.
+    pub(crate) subscription: Option<&'a str>,
     /// Leaves out the sessions that went offline after those of an earlier search.
     pub(crate) up_to: Option<UpTo>,
     /// The sessions up to here are only counted.
@@ -53,6 +56,10 @@ impl Admin {
         search: AbandonedSearch<'_>,
         dry_run: bool,
     ) -> Result<(AbandonedSessions, Option<Cursor>), ApiError> {
+        let filter = (search.subscription)
+            .map(|filter| SubscriptionFilter::parse(&filter.into()))
+            .transpose()
+            .map_err(|error| ApiError::invalid_query("subscription", error))?;
         let offline_ms = u64::from(search.offline_s) * 1000;
         let latest_ms = Timestamp::now().0.saturating_sub(offline_ms);
         let latest = Timestamp(latest_ms.min(search.up_to.map_or(u64::MAX, |it| it.at_ms)));
@@ -69,7 +76,9 @@ impl Admin {
                     .then(|| disconnected_at(state, session))?;
                 let is_old = since.unwrap_or(Timestamp(session.facts.connected_at_ms)) <= latest;
                 let connection = state.identity(Subject::Connection(session.client.clone()))?;
-                is_old.then(|| Offline {
+                let has_filter =
+                    (filter.as_ref()).is_none_or(|it| session.subscriptions.contains_key(it));
+                (is_old && has_filter).then(|| Offline {
                     connection,
                     facts: Arc::clone(&session.facts),
                     since,

@@ -372,7 +372,7 @@ impl Admin {
         client.connected_at = Some(Timestamp(session.facts.connected_at_ms));
         client.restrictions = Some(Restrictions {
             max_message_size: local.as_ref().map(|local| local.max_packet_size),
-            max_queue_size: session.queue_limit.into(),
+            max_queue_size: self.message_limit(id, session.queue_limit),
             queued_message_strategy: if session.discard_oldest {
                 QueuedMessageStrategy::DiscardOldest
             } else {

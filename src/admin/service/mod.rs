@@ -22,6 +22,7 @@ mod progress;
 mod publish;
 mod purge;
 mod queue_limit;
+mod queue_room;
 mod queues;
 pub(crate) mod records;
 mod retained;

@@ -203,7 +203,9 @@ impl Admin {
         };
         let mut scan = Scan::new(self, str::cmp, None, read);
         while let Some(found) = scan.next().await? {
-            page.items.extend(found.into_iter().map(|(_, queue)| queue));
+            let found = found.into_iter();
+            page.items
+                .extend(found.map(|(_, queue)| self.compared_with_room(queue)));
             if page.items.len() > limit * 2 + CHUNK_MAX {
                 keep_fullest(&mut page.items, limit);
             }
@@ -220,8 +222,9 @@ impl Admin {
                     )
                 })
             };
+            let queue = self.read(self.node.shard_of(&name), read)?;
             page.items
-                .extend(self.read(self.node.shard_of(&name), read)?);
+                .extend(queue.map(|queue| self.compared_with_room(queue)));
         }
         keep_fullest(&mut page.items, limit);
         Ok(page)

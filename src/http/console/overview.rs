@@ -159,6 +159,8 @@ pub(super) async fn get_overview(
         .ok_or_else(|| ApiError::unavailable("The node is starting"))?;
     let findings = admin.recent_findings().await;
     let mut response = overview(&recorder, cluster);
+    let forecasts = super::forecasts::attention(recorder.context.node());
+    response.attention.splice(..0, forecasts);
     if let Some(message) = findings.sentence() {
         response.attention.push(Attention {
             kind: AttentionKind::ClientFindings,

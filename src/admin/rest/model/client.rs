@@ -155,6 +155,7 @@ pub struct Restrictions {
     /// The largest packet that the client accepts, in bytes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_message_size: Option<u64>,
+    /// 0 if the queue has no limit in messages.
     pub max_queue_size: u64,
     pub queued_message_strategy: QueuedMessageStrategy,
 }

@@ -162,9 +162,10 @@ pub struct QueueItem {
     pub owner: String,
     pub kind: QueueKind,
     pub messages: usize,
+    /// 0 for a stored queue without a limit in messages.
     pub max_messages: u64,
     pub bytes: u64,
-    /// The use of the nearest limit, in messages or bytes.
+    /// The use of the nearest limit, in messages or bytes. Without a limit, of the room that is left.
     pub percent: u64,
     /// The node that holds an in-memory queue.
     #[serde(skip_serializing_if = "Option::is_none")]

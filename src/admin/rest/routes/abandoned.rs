@@ -12,7 +12,14 @@ use crate::rest::{ApiError, Caller, Module, Params};
 use crate::service::{AbandonedSearch, Admin};
 
 const PATTERN_CHARS_MAX: usize = 256;
-const PARAMETERS: [&str; 5] = ["offlineSeconds", "clientId", "upTo", "dryRun", "limit"];
+const PARAMETERS: [&str; 6] = [
+    "offlineSeconds",
+    "clientId",
+    "subscription",
+    "upTo",
+    "dryRun",
+    "limit",
+];
 
 pub(super) fn routes() -> Module {
     module!(list_abandoned_sessions, delete_abandoned_sessions)
@@ -28,6 +35,9 @@ struct AbandonedQuery {
     /// A pattern for the whole client id, in which `*` is any text and `?` is one character. The default is `*`.
     #[param(min_length = 1, max_length = 256)]
     client_id: Option<String>,
+    /// Selects the sessions that have a subscription with exactly this filter.
+    #[param(min_length = 1)]
+    subscription: Option<String>,
 }
 
 impl AbandonedQuery {
@@ -42,6 +52,7 @@ impl AbandonedQuery {
         Ok(AbandonedSearch {
             offline_s: self.offline_seconds,
             pattern,
+            subscription: self.subscription.as_deref(),
             up_to: None,
             after: None,
             listed_max: limit.get()?,

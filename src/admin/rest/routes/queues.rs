@@ -7,7 +7,7 @@ use troupemq_mqtt::GroupId;
 use super::paging::{After, Counted, Limit, Preview, page};
 use super::{Answer, module};
 use crate::rest::model::{
-    MessageView, Page, QueueItem, Removed, Selection, SharedSubscription,
+    MessageView, Page, QueueList, Removed, Selection, SharedSubscription,
     SharedSubscriptionResponse,
 };
 use crate::rest::{AdminSocket, ApiError, Caller, Module, Params};
@@ -27,14 +27,14 @@ pub(super) fn routes() -> Module {
     )
 }
 
-/// List the fullest queues
-#[utoipa::path(tag = "Queues", params(Limit), responses((status = 200, description = "Fullest first.", body = Page<QueueItem>)))]
+/// List the fullest queues, and those that will be full
+#[utoipa::path(tag = "Queues", params(Limit), responses((status = 200, description = "Fullest first.", body = QueueList)))]
 #[get("/api/v1/mqtt/queues")]
 async fn list_queues(
     request: HttpRequest,
     admin: Data<Admin>,
     limit: Params<Limit>,
-) -> Answer<Page<QueueItem>> {
+) -> Answer<QueueList> {
     let limit = limit.get()?;
     // `troupemq queues` also works on a node that reaches no majority.
     let page = if request.app_data::<AdminSocket>().is_some() {
@@ -42,7 +42,7 @@ async fn list_queues(
     } else {
         admin.fullest_queues(limit).await?
     };
-    Ok(Json(admin.with_grace_ends(page)))
+    Ok(Json(admin.with_forecasts(admin.with_grace_ends(page))))
 }
 
 /// Show a client's queued messages

@@ -18,6 +18,9 @@ pub(super) struct Abandoned {
     /// Only ids that match this pattern as a whole; `*` is any text, and `?` is one character
     #[arg(long, value_name = "PATTERN")]
     client_id: Option<String>,
+    /// Only sessions that have a subscription with exactly this filter
+    #[arg(long, value_name = "FILTER")]
+    subscription: Option<String>,
     /// Delete all these sessions with their queued messages; without it, the command is a dry run
     #[arg(long)]
     delete: bool,
@@ -51,6 +54,7 @@ impl Abandoned {
         let answer = api.json(
             request
                 .query(&[("clientId", &self.client_id), ("upTo", &self.up_to)])
+                .query(&[("subscription", &self.subscription)])
                 .timeout(LONG),
         )?;
         output::print(json, &answer, || {

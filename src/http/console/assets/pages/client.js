@@ -265,10 +265,15 @@ function details({
     [
       "Queued",
       format.number(messageQueueSize) +
-        (restrictions ? ` of ${format.number(restrictions.maxQueueSize)}` : ""),
+        (restrictions?.maxQueueSize ? ` of ${format.number(restrictions.maxQueueSize)}` : ""),
     ],
     holdingPublishers && ["Publishers", "Held back by this client's full queue"],
-    restrictions && ["When the queue is full", format.words(restrictions.queuedMessageStrategy)],
+    restrictions && [
+      "When the queue is full",
+      restrictions.maxQueueSize
+        ? format.words(restrictions.queuedMessageStrategy)
+        : "Its publishers wait or are refused",
+    ],
     tls && ["TLS", `${tls.tlsVersion}, ${tls.cipherSuite}`],
     certificate && [
       "Certificate",

@@ -45,7 +45,7 @@ const ADVICE = {
   "Stored Bytes Limit Reached":
     "Drain the queues, delete abandoned sessions, or raise resources/stored-max-bytes.",
   "Grace Period Ended":
-    "The receiver was away or slow for longer than its grace period, and the cluster needed the room. Delete its session if it is abandoned.",
+    "Only nodes of release 0.6.0 and earlier drop messages for this reason. Finish the upgrade.",
   "Shared Subscription Ended":
     "Its last member left. Use persistent sessions, or declare the shared subscription.",
   "Session Expired": "The client was offline for longer than its Session Expiry Interval.",
