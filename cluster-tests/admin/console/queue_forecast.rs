@@ -124,7 +124,9 @@ async fn a_forgotten_subscriber_is_named_early_and_its_command_frees_the_publish
     assert_eq!(item["maxMessages"], 0);
     assert!(item["percent"].as_u64() < Some(100), "{item}");
     let history = node.data().join("admin/queue-history.json");
-    wait::until("the history is saved", SOON, || history.exists().then_some(()));
+    wait::until("the history is saved", SOON, || {
+        history.exists().then_some(())
+    });
     let command = "troupemq client delete 'old backend'";
     fill_and_free(&node, api, "session", command).await;
 }
@@ -140,14 +142,20 @@ async fn a_warning_of_days_goes_on_after_a_restart() {
     node.kill();
     // The queue has taken a day for its 2 MiB. It is 12 MiB from its limit, which approaches as fast.
     let day = json!([[0, 0], [86_400_000, bytes]]);
-    let history = json!({"now_ms": 86_400_000, "stored": day, "queues": [[{"Session": "old"}, day]]});
+    let history =
+        json!({"now_ms": 86_400_000, "stored": day, "queues": [[{"Session": "old"}, day]]});
     let folder = node.data().join("admin");
     std::fs::create_dir_all(&folder).unwrap();
     std::fs::write(folder.join("queue-history.json"), history.to_string()).unwrap();
     node.start();
     let (_, seconds) = wait::until("the forecast is back", SOON, || gauge(&node));
     assert!((2.8..3.2).contains(&(seconds / 86_400.0)), "{seconds}");
-    assert_shown(&node, api, "will be full in about", "troupemq client delete old");
+    assert_shown(
+        &node,
+        api,
+        "will be full in about",
+        "troupemq client delete old",
+    );
 }
 
 #[tokio::test]

@@ -356,7 +356,10 @@ async fn an_event_has_the_lower_qos_of_its_publisher_and_its_subscription() {
 async fn a_long_session_is_granted_and_a_job_that_is_rejected_again_and_again_slows_down() {
     let _permit = acquire(Weight::Node);
     let node = single("");
-    let options = Options::v5("worker").persistent().expiry(86_400).manual_ack();
+    let options = Options::v5("worker")
+        .persistent()
+        .expiry(86_400)
+        .manual_ack();
     let mut worker = Client::connect(grammar_address(&node), &options).await;
     let granted = &worker.connack.as_ref().expect("CONNACK").properties;
     assert_eq!(granted.session_expiry_interval.unwrap_or(86_400), 86_400);

@@ -255,7 +255,10 @@ mod tests {
             full_in_s,
         }
         .to_string();
-        assert!(text.len() < 512 && !text.contains("client delete"), "{text}");
+        assert!(
+            text.len() < 512 && !text.contains("client delete"),
+            "{text}"
+        );
     }
 
     #[test]

@@ -12,7 +12,9 @@ use crate::actor::control::drain::{self, Selection};
 use crate::actor::control::flush_times;
 use crate::actor::mailbox::clock::wall_ms;
 use crate::cluster::{Cluster, Loss, MemberStatus, RemoveError, node_id};
-use troupemq_admin::rest::model::{GroupReport, MemberReport, MemoryReport, QueueForecast, StatusReport, Waiting};
+use troupemq_admin::rest::model::{
+    GroupReport, MemberReport, MemoryReport, QueueForecast, StatusReport, Waiting,
+};
 use troupemq_admin::service::{ClusterCommand, Progress};
 
 use super::POLL;
@@ -142,7 +144,11 @@ impl NodeCommands {
                 .into_iter()
                 .chain(flush_times::warnings(&self.node))
                 .chain(MemoryReport::warning(&self.node))
-                .chain(QueueForecast::warnings(&self.node).iter().map(ToString::to_string))
+                .chain(
+                    QueueForecast::warnings(&self.node)
+                        .iter()
+                        .map(ToString::to_string),
+                )
                 .collect(),
             ..StatusReport::default()
         }

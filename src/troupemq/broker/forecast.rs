@@ -195,7 +195,9 @@ impl Log {
 /// The file is only informative, so no error stops the node.
 fn load(path: &Path) -> Option<History<QueueOwner>> {
     let read = std::fs::read(path).and_then(|json| Ok(serde_json::from_slice(&json)?));
-    let is_absent = read.as_ref().is_err_and(|it| it.kind() == ErrorKind::NotFound);
+    let is_absent = read
+        .as_ref()
+        .is_err_and(|it| it.kind() == ErrorKind::NotFound);
     if let (Err(error), false) = (&read, is_absent) {
         let file = path.display();
         tracing::warn!(%file, %error, "cannot read the history of the queues; starting a new one");
