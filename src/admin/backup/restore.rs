@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytestring::ByteString;
 use futures_util::future::join_all;
@@ -39,6 +40,8 @@ use super::skews::Skews;
 const COMMAND_STEPS_MAX: usize = 512;
 const COMMAND_BYTES_MAX: usize = 256 * 1024;
 
+const REMOVAL_POLL_INTERVAL: Duration = Duration::from_millis(50);
+
 const SUPERSEDED: Verdict = Verdict::LeftOut(LeftOutReason::Superseded);
 
 /// The items of a verified backup. Reading may block.
@@ -63,6 +66,12 @@ pub(super) async fn run(
     job.advance(BackupPhase::Restoring, 0.0)?;
     let mut skews = Vec::new();
     for shard in (0..job.cluster.shards()).map(ShardId) {
+        // While a session's old queue is being deleted, a new one cannot use its positions, and so
+        // its Packet Identifiers.
+        while job.read(shard, State::has_removals)? {
+            tokio::time::sleep(REMOVAL_POLL_INTERVAL).await;
+            job.advance(BackupPhase::Restoring, 0.0)?;
+        }
         skews.push(Skews::record(job, shard, job.skew_ms(shard)).await?);
     }
     let mut restorer = Restorer {

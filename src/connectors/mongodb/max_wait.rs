@@ -77,10 +77,10 @@ fn overdue(
         // An empty buffer takes a message of any size.
         buffered = fitting.count().max(1);
     }
+    let first = queue.entries.get(buffered).map_or(u64::MAX, |it| it.seq());
     let waiting = queue
         .entries
-        .iter()
-        .skip(buffered)
+        .starting_at(first)
         .map(|slot| slot.seq())
         .take_while(|seq| *seq < before);
     let steps: Vec<_> = waiting

@@ -17,10 +17,13 @@ use crate::routing::Table;
 use crate::routing::footprint::unshared_bytes;
 use crate::signal::ConnectionFacts;
 
-/// A queue entry whose message is on disk, with its share of the queue's spare capacity.
-pub const ENTRY_BYTES: u64 = 32;
+/// A packed queue entry, with its share of its block.
+pub const ENTRY_BYTES: u64 = 4;
 /// A queue that has entries, without them.
-pub(crate) const QUEUE_BYTES: u64 = 160;
+const QUEUE_BYTES: u64 = 208;
+/// Added for a queue of more than `SHORT_QUEUE_LEN` entries: the first node of its tree of blocks.
+const LONG_QUEUE_BYTES: u64 = 768;
+const SHORT_QUEUE_LEN: usize = 128;
 /// A channel without messages.
 pub const CHANNEL_BYTES: u64 = 1024;
 /// A message in a channel's queue, with its share of the trees. An event in a store takes less.
@@ -29,9 +32,7 @@ pub const CHANNEL_ENTRY_BYTES: u64 = 112;
 pub const CHANNEL_GROUP_BYTES: u64 = 2048;
 
 /// Added for an entry that can expire.
-pub(super) const EXPIRING_ENTRY_BYTES: u64 = 48;
-/// Added for a queue with such entries: the first node of its index, and its deadline.
-pub(super) const EXPIRING_QUEUE_BYTES: u64 = 192 + DEADLINE_BYTES;
+const EXPIRING_ENTRY_BYTES: u64 = 3;
 /// A queue beyond its limit, in two trees.
 pub(super) const EXCESS_BYTES: u64 = 448;
 /// A payload in the indexes of the payload store.
@@ -101,6 +102,15 @@ impl Sum for Footprint {
     fn sum<I: Iterator<Item = Self>>(parts: I) -> Self {
         parts.fold(Self::default(), Add::add)
     }
+}
+
+/// A queue with this many entries, of which `expiring` can expire.
+#[inline]
+pub(super) fn queue_bytes(entries: usize, expiring: usize) -> u64 {
+    let price = |count: usize, first, each| u64::from(count > 0) * first + count as u64 * each;
+    price(entries, QUEUE_BYTES, ENTRY_BYTES)
+        + price(expiring, DEADLINE_BYTES, EXPIRING_ENTRY_BYTES)
+        + u64::from(entries > SHORT_QUEUE_LEN) * LONG_QUEUE_BYTES
 }
 
 /// A session without its subscriptions, Will and queue.

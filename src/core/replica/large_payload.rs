@@ -143,6 +143,7 @@ pub(super) fn messages_mut(command: &mut Command) -> Vec<&mut Arc<Message>> {
         | Command::RemoveSession { .. }
         | Command::Kick { .. }
         | Command::Discard { .. }
+        | Command::DeleteRemoved { .. }
         | Command::Part(_)
         | Command::Declare(_)
         | Command::Unheard(_)

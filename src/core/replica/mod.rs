@@ -101,7 +101,7 @@ pub mod retained_cursor {
 
 /// Sessions and queues as the shard stores them.
 pub mod session {
-    pub use super::queues::{Group, Held, LazyQueue, Queue, QueueEntry, QueueHead};
+    pub use super::queues::{Entries, Group, Held, LazyQueue, Queue, QueueEntry, QueueHead};
     pub use super::sessions::{DueWill, StoredSession, SubscriptionSet};
 }
 

@@ -46,6 +46,8 @@ pub(crate) const RETRY_DELAYS: u16 = 12;
 pub const UNLIMITED_QUEUES: u16 = 12;
 /// A cut-off awaits no clean session whose client id the broker has assigned.
 pub(crate) const UNAWAITED_IDS: u16 = 12;
+/// `Command::DeleteRemoved`: a long queue is deleted in steps.
+pub(crate) const REMOVAL_STEPS: u16 = 12;
 /// `Command::ReviewBacklog`: a shared subscription that holds messages waits however its last
 /// member has left.
 pub(crate) const BACKLOG_WAITS: u16 = 12;

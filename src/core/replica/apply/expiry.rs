@@ -1,8 +1,7 @@
 //! `Command::Expire`: handles the deadlines that are due, and sizes the next such command.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeSet, BinaryHeap};
-use std::ops::Bound;
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
 use super::scope::Scope;
 use crate::replica::due::DueKey;
@@ -28,17 +27,16 @@ impl State {
     /// It visits them in the order of `expire`.
     pub fn due_within(&self, now_ms: u64, batch: ExpiryBatch) -> u32 {
         let due = self.due.through(now_ms).take(batch.items_max as usize);
-        // The last field is the queue's previous expiring entry.
-        let mut due: BinaryHeap<_> = due
-            .map(|(at_ms, key)| Reverse((*at_ms, key, (0, 0))))
-            .collect();
+        let mut due: BinaryHeap<_> = due.map(|(at_ms, key)| Reverse((*at_ms, key))).collect();
+        // The remaining entries of the queues that have had their turn.
+        let mut queues = BTreeMap::new();
         let mut count = 0;
         let mut entries = 0;
         let mut bytes = 0;
         let mut payloads = BTreeSet::new();
         while count < batch.items_max
             && entries < batch.entries_max
-            && let Some(Reverse((_, key, previous))) = due.pop()
+            && let Some(Reverse((_, key))) = due.pop()
         {
             let (step_entries, step_bytes) = if let DueKey::Channel(id) = key {
                 self.channels.step_cost(*id, now_ms)
@@ -61,17 +59,10 @@ impl State {
             let Some(queue) = self.queue_of(owner) else {
                 continue;
             };
-            let Some(expiring) = queue.expiring.get() else {
-                continue;
-            };
-            let mut expiring = expiring.range((Bound::Excluded(previous), Bound::Unbounded));
-            let Some(&first) = expiring.next() else {
-                continue;
-            };
-            if let Some(slot) = queue
-                .find(first.1)
-                .and_then(|index| queue.entries.get(index))
-            {
+            let expiring = queues
+                .entry(owner)
+                .or_insert_with(|| queue.entries.expiring().peekable());
+            if let Some(slot) = (expiring.next()).and_then(|(_, seq)| queue.entries.by_seq(seq)) {
                 let is_whole = self
                     .payloads
                     .id_of(slot.stored())
@@ -84,9 +75,9 @@ impl State {
             }
             due.extend(
                 expiring
-                    .next()
+                    .peek()
                     .filter(|(at_ms, _)| *at_ms <= now_ms)
-                    .map(|(at_ms, _)| Reverse((*at_ms, key, first))),
+                    .map(|(at_ms, _)| Reverse((*at_ms, key))),
             );
         }
         count
@@ -123,7 +114,9 @@ impl State {
     fn expire_queued(&mut self, scope: &mut Scope, owner: QueueOwner, is_heard: bool) {
         let queue = queue_mut(&mut self.sessions, &mut self.groups, &owner);
         let Some(queue) = queue else { return };
-        let expired = self.queues.change(queue, Queue::take_first_expiring);
+        let expired = self
+            .queues
+            .change(queue, || owner.clone(), Queue::take_first_expiring);
         self.due.change(None, queue.next_expiry_ms(), || {
             DueKey::Queue(owner.clone())
         });

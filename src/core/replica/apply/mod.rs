@@ -264,6 +264,9 @@ impl State {
                 self.discard_damaged(scope, owner, *epoch, seqs)
             }
             Command::DropExcess { owner } => self.drop_excess(scope, owner),
+            Command::DeleteRemoved { owner, through } => {
+                (self.queues).delete_removed(owner, *through, &mut self.dirty, &mut self.payloads)
+            }
 
             Command::Declare(declare) => self.declare(scope, declare),
             Command::LendShared {

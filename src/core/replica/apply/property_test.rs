@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use proptest::prelude::*;
 
-use crate::lazy_box::LazyBox;
 use crate::mqtt::packet::PacketId;
 use crate::mqtt::{QoS, SubscriptionFilter};
 use crate::replica::command::{
@@ -560,10 +559,10 @@ fn check(state: &State) {
             .entries
             .iter()
             .filter(|entry| entry.seq() > group.queue.reserved_seq);
-        let watched: LazyBox<BTreeSet<_>> = watched
+        let watched: BTreeSet<_> = watched
             .filter_map(|entry| Some((entry.expires_at_ms()?, entry.seq())))
             .collect();
-        assert_eq!(group.queue.expiring, watched);
+        assert!(group.queue.entries.expiring().eq(watched));
     }
     let groups = state
         .groups
@@ -634,8 +633,9 @@ fn check(state: &State) {
         let has_message = |seq: &u64| {
             session
                 .queue
-                .find(*seq)
-                .is_some_and(|index| session.queue.entries[index].has_message())
+                .entries
+                .by_seq(*seq)
+                .is_some_and(|slot| slot.has_message())
         };
         assert!(groups.keys().all(has_message));
     }

@@ -12,8 +12,8 @@ use crate::replica::due::DueKey;
 use crate::replica::event::Event;
 use crate::replica::ids::{ConnectionRef, ShardId};
 use crate::replica::presence::Status;
-use crate::replica::queues::{Bounds, QueueEntry, QueueHead, Slot};
-use crate::replica::records::RecordKey;
+use crate::replica::queues::{Bounds, QueueEntry, Queues, Slot};
+use crate::replica::records::{QueueOwner, RecordKey};
 use crate::replica::retained::cursor::RetainedCursor;
 use crate::replica::sessions::{
     ConsumerAction, Declaration, StoredSession, WillRecord, is_internal, name_of,
@@ -116,7 +116,7 @@ impl State {
         let session = StoredSession::offline(
             Arc::clone(facts),
             session_expiry_interval_s,
-            QueueHead::new(limit, discard_oldest),
+            self.new_queue_head(client, limit, discard_oldest),
         );
         self.sessions.create(
             StoredSession {
@@ -226,11 +226,11 @@ impl State {
             // PUBREL is meaningful only with the original Packet Identifier.
             None if keeps_seq => {
                 head.next_seq += 1;
-                self.queues.change(&mut session.queue, |queue| {
+                let owner = || QueueOwner::Session(client.clone());
+                self.queues.change(&mut session.queue, owner, |queue| {
                     queue.append(Slot::new(entry.clone()))
                 });
-                self.queues
-                    .count_entry(0, &mut self.dirty, &mut self.payloads);
+                Queues::count_entry(0, &mut self.dirty, &mut self.payloads);
             }
             None => {}
         }

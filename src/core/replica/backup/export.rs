@@ -46,6 +46,8 @@ struct ShardExport {
     shared: BTreeMap<PayloadId, u64>,
     /// The payloads that were left out.
     lost: BTreeSet<PayloadId>,
+    /// The `seq` below which an owner's entries belong to a removed queue.
+    removed: BTreeMap<QueueOwner, u64>,
     /// The persistent sessions.
     sessions: BTreeMap<ByteString, Exported>,
     /// The queue whose entries are being read.
@@ -170,6 +172,8 @@ impl<'a> Exporter<'a> {
                 }
             }
             RecordKey::DueWill(_) => self.due_will(decode(key, value)?, out),
+            RecordKey::Removed(owner) => _ = self.shard.removed.insert(owner, decode(key, value)?),
+            RecordKey::Entry(owner, seq) if Some(&seq) < self.shard.removed.get(&owner) => {}
             RecordKey::Entry(owner, _) => self.entry(owner, key, value, out)?,
             RecordKey::Retained(topic) => {
                 if !self.to_retain.contains_key(&topic) && !is_statistic(&topic) {

@@ -51,6 +51,8 @@ impl Command {
             *version
         } else if matches!(self, Self::SetUnlimited(_)) {
             since::UNLIMITED_QUEUES
+        } else if matches!(self, Self::DeleteRemoved { .. }) {
+            since::REMOVAL_STEPS
         } else if matches!(self, Self::ReviewBacklog { .. }) {
             since::BACKLOG_WAITS
         } else {
@@ -148,6 +150,7 @@ impl Command {
             | Self::AssignSharedFrom { .. }
             | Self::LendShared { .. }
             | Self::Discard { .. }
+            | Self::DeleteRemoved { .. }
             | Self::RemoveGroup { .. }
             | Self::Take(_)
             | Self::TrimOutbox { .. }

@@ -233,6 +233,9 @@ pub enum Command {
     /// Drops and reports a part of what a queue holds beyond its limit in messages. From cluster
     /// version 10, it has no effect during the queue's grace period.
     DropExcess { owner: QueueOwner },
+    /// One step in the deletion of a long queue whose owner was removed: deletes its entries up to
+    /// `through`.
+    DeleteRemoved { owner: QueueOwner, through: u64 },
 
     // Shared subscriptions
     /// Replaces the shared subscriptions that a node declares in this shard.

@@ -111,6 +111,7 @@ commands! {
         30 Channel(content),
         31 Restore(content),
         32 Discard { client, seqs },
+        33 DeleteRemoved { owner, through },
         40 SetUnlimited(content),
     }
     in_envelope {

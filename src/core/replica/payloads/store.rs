@@ -34,7 +34,7 @@ pub(crate) const ENTRY_BYTES: u64 = 160;
 /// How this replica stores an entry's message: not yet, inline, or through a handle of the payload
 /// store.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
-pub(crate) struct StoredAs(u32);
+pub(crate) struct StoredAs(pub u32);
 
 impl StoredAs {
     pub(crate) const UNWRITTEN: Self = Self(0);

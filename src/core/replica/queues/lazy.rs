@@ -23,6 +23,10 @@ impl LazyQueue {
         self.id.number()
     }
 
+    pub(crate) fn into_queue(self) -> Queue {
+        self.queue.map_or_else(|| UNUSED.clone(), |queue| *queue)
+    }
+
     /// Frees the queue if it has no entries and protects no future ones.
     pub(crate) fn free_if_unused(&mut self) {
         let unused = self

@@ -1,6 +1,8 @@
 //! Replicated queues. `Queue` is one queue, `Queues` holds the limits and counts of all queues of a
 //! shard, and `Groups` owns the queues of shared subscriptions.
 
+mod block;
+mod entries;
 mod excess;
 mod grace;
 mod groups;
@@ -8,14 +10,18 @@ mod held;
 mod lazy;
 mod limits;
 mod on_disk;
+mod packed;
 mod queue;
 mod read;
+mod removed;
 pub(crate) mod returned;
 mod shard;
 mod slot;
+mod tally;
 mod tenants;
 mod waits;
 
+pub use entries::Entries;
 pub use groups::Group;
 pub use held::Held;
 pub use lazy::LazyQueue;
@@ -32,6 +38,8 @@ pub(super) use limits::{Arrival, Bounds};
 pub(super) use on_disk::{NO_MESSAGE, RESIDENT_FIRST, decode_entry, fetch_entries};
 pub(super) use queue::{ALL_ENTRIES, Pushed, RETAINED_ORIGIN_MAX};
 pub(super) use read::{AHEAD_ENTRY_BYTES_MAX, fetch_unwritten};
+pub(super) use removed::STEP_ENTRIES;
 pub(super) use shard::{Loss, NewEntries, Queues};
 pub(super) use slot::SEQ_MAX;
+pub(super) use tally::Tally;
 pub(super) use waits::Waits;

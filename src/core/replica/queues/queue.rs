@@ -1,18 +1,18 @@
 //! One replicated queue: push within limits, remove, and shield entries that may be in flight. The
 //! callers report dropped messages.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::borrow::Cow;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use serde::{Deserialize, Serialize};
 
+use super::block::Protected;
+use super::entries::Entries;
 use super::limits::Bounds;
 use super::slot::{QueueEntry, Slot};
-use crate::lazy_box::LazyBox;
+use super::tally::Tally;
 use crate::mqtt::QoS;
-use crate::replica::footprint::{
-    ENTRY_BYTES, EXPIRING_ENTRY_BYTES, EXPIRING_QUEUE_BYTES, QUEUE_BYTES,
-};
+use crate::replica::footprint::queue_bytes;
 
 /// The default send window of a client, and the largest before cluster version 7. Entries are sent
 /// in order, so in-flight entries are always within the window at the head of the queue.
@@ -59,16 +59,10 @@ impl Default for QueueHead {
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Queue {
     /// A slot holds its message, or only metadata if the message is on disk (see `on_disk`).
-    pub entries: VecDeque<Slot>,
+    pub entries: Entries,
     /// Entries of retained origin, which have their own limit.
     pub retained_count: u32,
-    /// See `Queue::bytes`.
-    pub(crate) bytes: u64,
-    /// (expiry, `seq`) of the entries the shard may expire: those that have an expiry and are not
-    /// shielded.
-    pub(crate) expiring: LazyBox<BTreeSet<(u64, u64)>>,
-    /// The entries that have an expiry, shielded or not.
-    pub(crate) expiry_count: u32,
+    pub(super) tally: Tally,
     /// This many entries at the head may be in flight, so the shard does not expire or discard
     /// them.
     pub(crate) shielded: u32,
@@ -157,9 +151,18 @@ impl Queue {
         }
     }
 
+    /// The number of entries.
+    pub fn len(&self) -> usize {
+        self.entries.len()
+    }
+
     /// The bytes that count for `StoredLimits::queue_bytes_max`.
     pub fn bytes(&self) -> u64 {
-        self.bytes
+        self.tally().bytes
+    }
+
+    pub(crate) fn tally(&self) -> Tally {
+        self.tally
     }
 
     pub(crate) fn is_full(&self, head: &QueueHead, bounds: Bounds) -> bool {
@@ -168,9 +171,9 @@ impl Queue {
 
     /// The bytes that must leave before a message fits. It always fits an empty queue.
     fn bytes_to_free(&self, message_bytes: usize, bounds: Bounds) -> u64 {
-        (self.bytes + message_bytes as u64)
+        (self.bytes() + message_bytes as u64)
             .saturating_sub(bounds.bytes_max)
-            .min(self.bytes)
+            .min(self.bytes())
     }
 
     pub(crate) fn lacks_bytes(&self, bytes: usize, bounds: Bounds) -> bool {
@@ -195,7 +198,7 @@ impl Queue {
     ) -> bool {
         let nearly_bytes = bounds.bytes_max / 5 * 4;
         (self.is_nearly_full(head) && (self.counted() - 1) * 5 < head.limit as usize * 4)
-            || (bytes_before < nearly_bytes && self.bytes >= nearly_bytes)
+            || (bytes_before < nearly_bytes && self.bytes() >= nearly_bytes)
     }
 
     /// How many more messages the queue accepts; `None` if it discards its oldest entry when full.
@@ -205,108 +208,45 @@ impl Queue {
 
     /// Entries that count for the limit.
     pub(crate) fn counted(&self) -> usize {
-        self.entries
-            .len()
-            .saturating_sub(self.retained_count as usize)
+        self.len().saturating_sub(self.retained_count as usize)
     }
 
     /// Appends an entry that has its `seq` already.
     pub(crate) fn append(&mut self, entry: Slot) {
         self.retained_count += u32::from(entry.is_retained_origin());
-        self.bytes += counted_bytes(&entry);
-        self.expiry_count += u32::from(entry.expires_at_ms().is_some());
-        if self.entries.len() >= self.shielded() && entry.seq() > self.reserved_seq {
-            self.watch(&entry);
+        self.tally += Tally::of(&entry);
+        if entry.expires_at_ms().is_some() && self.entries.expiry_count() == 0 {
+            self.entries.protect(self.protected());
         }
-        let len = self.entries.len();
-        if len == self.entries.capacity() && len >= 16 {
-            // The capacity grows to 24, 32, 48, 64 and so on. With doubling, an entry would take up
-            // to twice its size, and no fixed price would fit.
-            self.entries.reserve_exact(1 << (len.ilog2() - 1));
-        }
-        self.entries.push_back(entry);
+        self.entries.push(entry);
+        self.update_protection();
     }
 
     /// Takes an entry out.
-    pub(crate) fn take(&mut self, index: usize) -> Option<Slot> {
-        let entry = self.entries.remove(index)?;
+    pub(crate) fn take(&mut self, seq: u64) -> Option<Slot> {
+        let entry = self.entries.remove(seq)?;
         self.retained_count -= u32::from(entry.is_retained_origin());
-        self.bytes -= counted_bytes(&entry);
-        self.expiry_count -= u32::from(entry.expires_at_ms().is_some());
-        debug_assert!(
-            self.retained_count as usize <= self.entries.len(),
-            "only queued entries are counted"
-        );
-        self.unwatch_entry(&entry);
-        // The first unshielded entry has moved into the shielded range.
-        let shielded = self.shielded();
-        if index < shielded && !self.expiring.is_empty() && self.entries.len() >= shielded {
-            self.unwatch(shielded - 1);
-        }
+        self.tally -= Tally::of(&entry);
+        self.update_protection();
         Some(entry)
     }
 
-    /// Frees the spare memory of a queue that has shrunk. An empty one keeps none.
-    pub(super) fn shrink(&mut self) {
-        if self.entries.len() * 4 < self.entries.capacity() {
-            self.entries.shrink_to(self.entries.len() * 2);
-        }
-        if self.expiry_count == 0 {
-            self.expiring.clear();
-        }
+    /// Forgets the message of an entry: it waits for PUBCOMP and can't expire any more. Returns the
+    /// entry as it was.
+    pub(super) fn forget_message(&mut self, seq: u64) -> Option<Slot> {
+        let former = self.entries.forget_message(seq)?;
+        self.tally -= Tally::of(&former);
+        Some(former)
     }
 
     /// The queue's part of `Footprint::queues`.
     pub(crate) fn footprint(&self) -> u64 {
-        let price = |count: u64, first, each| count.min(1) * first + count * each;
-        price(self.entries.len() as u64, QUEUE_BYTES, ENTRY_BYTES)
-            + price(
-                self.expiry_count.into(),
-                EXPIRING_QUEUE_BYTES,
-                EXPIRING_ENTRY_BYTES,
-            )
-    }
-
-    /// Forgets the message of an entry: it waits for PUBCOMP and can't expire any more.
-    pub(super) fn forget_message(&mut self, index: usize) {
-        self.unwatch(index);
-        if let Some(entry) = self.entries.get_mut(index) {
-            self.bytes -= counted_bytes(entry);
-            self.expiry_count -= u32::from(entry.expires_at_ms().is_some());
-            entry.forget_message();
-        }
-    }
-
-    /// The index of the entry with this `seq`.
-    pub(crate) fn find(&self, seq: u64) -> Option<usize> {
-        // Entries are nearly always removed in order, which leaves no gaps.
-        let without_gaps =
-            usize::try_from(seq.checked_sub(self.entries.front()?.seq())?).unwrap_or(usize::MAX);
-        if self
-            .entries
-            .get(without_gaps)
-            .is_some_and(|entry| entry.seq() == seq)
-        {
-            return Some(without_gaps);
-        }
-        self.entries.binary_search_by_key(&seq, Slot::seq).ok()
-    }
-
-    /// The index from which all entries are unwritten. The entries before it are all written.
-    pub(crate) fn first_unwritten(&self) -> usize {
-        self.entries
-            .iter()
-            .rposition(Slot::is_written)
-            .map_or(0, |last| last + 1)
+        queue_bytes(self.entries.len(), self.entries.expiry_count())
     }
 
     /// Up to `max` entries with `seq > after`.
-    pub(crate) fn after(&self, after: u64, max: usize) -> impl Iterator<Item = &Slot> {
-        let start = self.find(after).map_or_else(
-            || self.entries.partition_point(|entry| entry.seq() <= after),
-            |at| at + 1,
-        );
-        self.entries.range(start..).take(max)
+    pub(crate) fn after(&self, after: u64, max: usize) -> impl Iterator<Item = Cow<'_, Slot>> {
+        self.entries.starting_at(after.saturating_add(1)).take(max)
     }
 
     /// The highest `seq` that a connection with this send window may have been sent.
@@ -314,31 +254,13 @@ impl Queue {
         let last = self.entries.len().min(window);
         last.checked_sub(1)
             .and_then(|index| self.entries.get(index))
-            .map_or(0, Slot::seq)
+            .map_or(0, |slot| slot.seq())
     }
 
     /// Records how far messages were sent. A sent QoS 2 message does not expire.
     pub(crate) fn set_begun(&mut self, sent_seq: u64) {
-        if !self.expiring.is_empty() {
-            let start = self
-                .entries
-                .partition_point(|entry| entry.seq() <= self.begun_seq);
-            let sent = self
-                .entries
-                .range(start..)
-                .take_while(|entry| entry.seq() <= sent_seq);
-            for key in sent
-                .filter(|entry| entry.qos() == QoS::ExactlyOnce)
-                .filter_map(|entry| expiry_key(entry, self.begun_seq))
-            {
-                self.expiring.remove(&key);
-            }
-        }
         self.begun_seq = self.begun_seq.max(sent_seq);
-    }
-
-    fn shielded(&self) -> usize {
-        self.shielded as usize
+        self.update_protection();
     }
 
     /// Shields the first `count` entries from expiry and discarding.
@@ -347,39 +269,37 @@ impl Queue {
             self.reserved_seq, 0,
             "a session's queue has no prefetch window"
         );
-        let before = self.shielded().min(self.entries.len());
         self.shielded = u32::try_from(count).unwrap_or(u32::MAX);
-        let after = count.min(self.entries.len());
-        for index in before..after {
-            self.unwatch(index);
-        }
-        for index in after..before {
-            if let Some(entry) = self.entries.get(index)
-                && let Some(key) = expiry_key(entry, self.begun_seq)
-            {
-                self.expiring.insert(key);
-            }
-        }
+        self.update_protection();
     }
 
     /// Protects exactly the entries up to `through`, including future ones. Only for the queues of
     /// shared subscriptions and consumers, which do not use `shield`.
     pub(crate) fn reserve(&mut self, through: u64) {
         debug_assert_eq!(self.shielded, 0, "a shared queue has no shielded entries");
-        let before = std::mem::replace(&mut self.reserved_seq, through);
-        let end = |seq: u64| self.entries.partition_point(|entry| entry.seq() <= seq);
-        for entry in self
-            .entries
-            .range(end(before.min(through))..end(before.max(through)))
-        {
-            let Some(key) = expiry_key(entry, self.begun_seq) else {
-                continue;
-            };
-            if through > before {
-                self.expiring.remove(&key);
-            } else {
-                self.expiring.insert(key);
-            }
+        self.reserved_seq = through;
+        self.update_protection();
+    }
+
+    /// The entries up to this `seq` are shielded.
+    fn shielded_seq(&self) -> u64 {
+        let Some(last) = (self.shielded as usize).checked_sub(1) else {
+            return 0;
+        };
+        self.entries.get(last).map_or(u64::MAX, |slot| slot.seq())
+    }
+
+    fn protected(&self) -> Protected {
+        Protected {
+            through_seq: self.shielded_seq().max(self.reserved_seq),
+            begun_seq: self.begun_seq,
+        }
+    }
+
+    #[inline]
+    fn update_protection(&mut self) {
+        if self.entries.expiry_count() > 0 {
+            self.entries.protect(self.protected());
         }
     }
 
@@ -389,42 +309,45 @@ impl Queue {
 
     /// The sequence numbers of up to `max` entries after `after` that an operator may discard.
     pub fn discardable(&self, after: u64, max: usize) -> Vec<u64> {
-        let start = self.entries.partition_point(|slot| slot.seq() <= after);
-        let slots = self.entries.range(start..).zip(start..);
-        slots
-            .filter(|(_, index)| self.may_discard(*index))
-            .map(|(slot, _)| slot.seq())
-            .take(max)
+        let slots = self.discardable_after(after).take(max);
+        slots.map(|slot| slot.seq()).collect()
+    }
+
+    /// Those of `seqs` that an operator may discard.
+    pub(crate) fn discardable_among(&self, seqs: &[u64]) -> Vec<u64> {
+        let through_seq = self.protected().through_seq;
+        let unprotected = seqs.iter().copied().filter(|seq| *seq > through_seq);
+        unprotected
+            .filter(|seq| (self.entries.by_seq(*seq)).is_some_and(|slot| !self.has_begun(&slot)))
             .collect()
     }
 
-    /// An entry stays if it may be in flight, or if its QoS 2 exchange has begun, because the
-    /// client then holds its Packet Identifier.
-    pub(crate) fn may_discard(&self, index: usize) -> bool {
-        self.entries.get(index).is_some_and(|slot| {
-            let has_begun = slot.qos() == QoS::ExactlyOnce
-                && (slot.seq() <= self.begun_seq || !slot.has_message());
-            index >= self.shielded as usize && slot.seq() > self.reserved_seq && !has_begun
-        })
+    /// An entry stays if it may be in flight, or if its QoS 2 exchange has begun.
+    fn discardable_after(&self, after: u64) -> impl DoubleEndedIterator<Item = Cow<'_, Slot>> {
+        let first = after.max(self.protected().through_seq).saturating_add(1);
+        (self.entries.starting_at(first)).filter(|slot| !self.has_begun(slot))
+    }
+
+    /// Whether the client holds the Packet Identifier of a QoS 2 entry.
+    fn has_begun(&self, slot: &Slot) -> bool {
+        slot.qos() == QoS::ExactlyOnce && (slot.seq() <= self.begun_seq || !slot.has_message())
     }
 
     /// The entries that may be removed as excess.
-    pub(crate) fn excess_slots(&self) -> impl DoubleEndedIterator<Item = &Slot> {
-        (self.entries.iter().enumerate())
-            .filter(|(index, slot)| self.may_discard(*index) && !slot.is_retained_origin())
-            .map(|(_, slot)| slot)
+    pub(crate) fn excess_slots(&self) -> impl DoubleEndedIterator<Item = Cow<'_, Slot>> {
+        (self.discardable_after(0)).filter(|slot| !slot.is_retained_origin())
     }
 
     /// When the first entry that is not shielded expires, in shard time.
+    #[inline]
     pub(crate) fn next_expiry_ms(&self) -> Option<u64> {
-        self.expiring.first().map(|(at_ms, _)| *at_ms)
+        self.entries.first_expiring().map(|(at_ms, _)| at_ms)
     }
 
     /// Takes out the entry that expires first.
     pub(crate) fn take_first_expiring(&mut self) -> Option<Slot> {
-        let (_, seq) = self.expiring.pop_first()?;
-        let index = self.find(seq)?;
-        self.take(index)
+        let (_, seq) = self.entries.first_expiring()?;
+        self.take(seq)
     }
 
     /// Takes out the oldest entries of one kind that are not in flight: at least one, and at least
@@ -435,14 +358,9 @@ impl Queue {
         retained_origin: bool,
         mut bytes: u64,
     ) -> Vec<Slot> {
-        let unsent = self
-            .entries
-            .partition_point(|entry| entry.seq() <= sent_seq);
-        let start = unsent.max(self.shielded()).min(self.entries.len());
         let mut seqs = Vec::new();
         for entry in self
-            .entries
-            .range(start..)
+            .after(sent_seq.max(self.shielded_seq()), usize::MAX)
             .filter(|e| e.is_retained_origin() == retained_origin && e.has_message())
         {
             seqs.push(entry.seq());
@@ -454,46 +372,6 @@ impl Queue {
         if bytes > 0 {
             return Vec::new();
         }
-        seqs.into_iter()
-            .filter_map(|seq| self.take(self.find(seq)?))
-            .collect()
+        seqs.into_iter().filter_map(|seq| self.take(seq)).collect()
     }
-
-    fn watch(&mut self, entry: &Slot) {
-        if let Some(key) = expiry_key(entry, self.begun_seq) {
-            self.expiring.insert(key);
-        }
-    }
-
-    fn unwatch(&mut self, index: usize) {
-        if let Some(key) = self
-            .entries
-            .get(index)
-            .and_then(|entry| expiry_key(entry, self.begun_seq))
-        {
-            self.expiring.remove(&key);
-        }
-    }
-
-    fn unwatch_entry(&mut self, entry: &Slot) {
-        if let Some(key) = expiry_key(entry, self.begun_seq) {
-            self.expiring.remove(&key);
-        }
-    }
-}
-
-fn counted_bytes(entry: &Slot) -> u64 {
-    if entry.is_retained_origin() {
-        0
-    } else {
-        entry.bytes()
-    }
-}
-
-/// (expiry, `seq`) of an entry that can expire.
-fn expiry_key(entry: &Slot, begun_seq: u64) -> Option<(u64, u64)> {
-    if entry.qos() == QoS::ExactlyOnce && entry.seq() <= begun_seq {
-        return None;
-    }
-    Some((entry.expires_at_ms()?, entry.seq()))
 }

@@ -1,6 +1,7 @@
 //! Reads queues for delivery. Entries in memory are returned directly. Entries on disk are read by
 //! a [`Fetch`], which does not need the state's lock.
 
+use std::borrow::Cow;
 use std::sync::atomic::Ordering;
 
 use super::on_disk::fetch_entries;
@@ -101,7 +102,7 @@ impl Fetch {
     /// A connection's read of the first of these entries, and of the next ones within `bytes_max`.
     /// It ends before an entry that is in memory.
     pub(crate) fn for_connection<'a>(
-        slots: impl Iterator<Item = &'a Slot>,
+        slots: impl Iterator<Item = Cow<'a, Slot>>,
         bytes_max: usize,
         by_ms: i64,
         disk: &DiskReader,
@@ -153,7 +154,7 @@ impl QueueRead {
     ) -> Self {
         let found: Vec<Found> = queue
             .after(after, max)
-            .map(|slot| Found::of(slot, by_ms))
+            .map(|slot| Found::of(&slot, by_ms))
             .collect();
         let mut stubs = found
             .iter()
@@ -161,7 +162,7 @@ impl QueueRead {
             .take_while(|found| found.entry.is_none());
         let fetch = stubs.next().and_then(|first| {
             let last = stubs.last().map_or(first.seq, |last| last.seq);
-            let slot = queue.entries.get(queue.find(first.seq)?)?;
+            let slot = queue.entries.by_seq(first.seq)?;
             Some(Fetch {
                 disk: disk?.clone(),
                 owner: owner(),

@@ -40,7 +40,7 @@ impl ReturnedEntries {
     pub(crate) fn note(&mut self, id: &GroupId, queue: &Queue, seq: u64, message: &Message) {
         let notes = self.0.entry(id.clone()).or_default();
         while notes
-            .pop_front_if(|note| queue.find(note.seq).is_none())
+            .pop_front_if(|note| !queue.entries.contains(note.seq))
             .is_some()
         {}
         if notes.len() < NOTES_MAX {

@@ -1,8 +1,11 @@
 //! The state that all queues of a shard have in common, and the changes to a queue that update it.
 
+use std::collections::BTreeSet;
+
 use super::limits::{Bounds, StoredLimits};
 use super::on_disk::ReadAhead;
 use super::queue::{Pushed, Queue, QueueHead};
+use super::removed::RemovedQueues;
 use super::slot::{QueueEntry, QueueStep, Slot};
 use super::tenants::TenantEntries;
 use crate::mqtt::{Message, QoS};
@@ -15,6 +18,8 @@ use crate::signal::DropReason;
 /// their publishers have already been acknowledged.
 const ACKNOWLEDGED_ENTRIES: usize = 65_535;
 const ACKNOWLEDGED_BYTES: u64 = 64 * 1024 * 1024;
+/// `Queues::largest` leaves out smaller queues.
+const LARGE_BYTES: u64 = 64 * 1024;
 
 /// The limits and counts of a shard's queues. A queue itself is part of its session or group.
 #[derive(Debug, Default)]
@@ -24,16 +29,43 @@ pub(crate) struct Queues {
     /// The queue that last became nearly full.
     pub nearly_full: Option<QueueOwner>,
     pub tenants: TenantEntries,
+    pub removed: RemovedQueues,
     entry_count: usize,
     footprint: u64,
+    /// The large queues, by `Size::class`.
+    large: BTreeSet<(u64, QueueOwner)>,
 }
 
-/// The new entries of a queue: those from `first` to its end. The index is valid until the next
-/// `apply`.
+/// What a queue adds to the counts of `Queues`.
+#[derive(Debug, Clone, Copy, Default)]
+struct Size {
+    entries: usize,
+    footprint: u64,
+    /// The four highest bits of the bytes of a large queue, which seldom change. Otherwise 0.
+    class: u64,
+}
+
+impl Size {
+    #[inline]
+    fn of(queue: &Queue) -> Self {
+        let bytes = queue.bytes();
+        Self {
+            entries: queue.len(),
+            footprint: queue.footprint(),
+            class: if bytes < LARGE_BYTES {
+                0
+            } else {
+                bytes & (u64::MAX << (bytes.ilog2() - 3))
+            },
+        }
+    }
+}
+
+/// The new entries of a queue: those from the `seq` `first` on.
 #[derive(Debug)]
 pub(crate) struct NewEntries {
     pub owner: QueueOwner,
-    pub first: usize,
+    pub first: u64,
 }
 
 /// Why a delivery step removed an entry that was not delivered.
@@ -53,21 +85,34 @@ impl Queues {
         self.footprint
     }
 
-    /// Adds or removes entries, and updates the footprint.
+    /// The owners of the large queues, from the largest on. The order is exact to an eighth.
+    pub(crate) fn largest(&self) -> impl Iterator<Item = &QueueOwner> {
+        self.large.iter().rev().map(|(_, owner)| owner)
+    }
+
+    /// Adds or removes entries, and updates the counts.
     pub(crate) fn change<R>(
         &mut self,
         queue: &mut Queue,
+        owner: impl Fn() -> QueueOwner,
         change: impl FnOnce(&mut Queue) -> R,
     ) -> R {
-        let before = queue.footprint();
+        let before = Size::of(queue);
         let result = change(queue);
-        self.changed(queue, before);
+        self.resize(owner, before, Size::of(queue));
         result
     }
 
-    fn changed(&mut self, queue: &mut Queue, footprint_before: u64) {
-        queue.shrink();
-        self.footprint = self.footprint + queue.footprint() - footprint_before;
+    #[inline]
+    fn resize(&mut self, owner: impl Fn() -> QueueOwner, before: Size, after: Size) {
+        self.entry_count = self.entry_count + after.entries - before.entries;
+        self.footprint = self.footprint + after.footprint - before.footprint;
+        if before.class != after.class {
+            self.large.remove(&(before.class, owner()));
+            if after.class > 0 {
+                self.large.insert((after.class, owner()));
+            }
+        }
     }
 
     pub(crate) fn set_limits(&mut self, limits: StoredLimits, dirty: &mut DirtyRecords) {
@@ -116,7 +161,7 @@ impl Queues {
     ) -> Pushed {
         let before_ms = queue.next_expiry_ms();
         let bytes_before = queue.bytes();
-        let pushed = self.change(queue, |queue| queue.push(head, entry, bounds));
+        let pushed = self.change(queue, &owner, |queue| queue.push(head, entry, bounds));
         if pushed != Pushed::Refused {
             due.change(before_ms, queue.next_expiry_ms(), || DueKey::Queue(owner()));
             if !bounds.is_lifted && queue.became_nearly_full(head, bytes_before, bounds) {
@@ -127,18 +172,12 @@ impl Queues {
     }
 
     /// Counts a new entry whose message has this size.
-    pub(crate) fn count_entry(
-        &mut self,
-        bytes: u64,
-        dirty: &mut DirtyRecords,
-        payloads: &mut PayloadStore,
-    ) {
-        self.entry_count += 1;
+    pub(crate) fn count_entry(bytes: u64, dirty: &mut DirtyRecords, payloads: &mut PayloadStore) {
         payloads.entry_added(bytes);
         dirty.entry_created();
     }
 
-    /// Deletes the record of an entry that has left its queue, and stops counting it.
+    /// Deletes the record of an entry that has left its queue, and releases its message.
     pub(crate) fn forget_entry(
         &mut self,
         owner: &QueueOwner,
@@ -146,15 +185,21 @@ impl Queues {
         dirty: &mut DirtyRecords,
         payloads: &mut PayloadStore,
     ) {
-        payloads.release(slot.stored());
-        self.tenants.release(owner, slot);
-        self.uncount(owner, slot, dirty);
+        self.release(slot, payloads);
+        dirty.entry_gone(owner, slot.seq(), slot.is_written());
     }
 
-    /// Forgets the deadline and all entries of a queue whose owner was removed.
+    /// Ends an entry's need for its message.
+    fn release(&mut self, slot: &Slot, payloads: &mut PayloadStore) {
+        payloads.release(slot.stored());
+        self.tenants.release(slot);
+    }
+
+    /// Forgets a queue whose owner was removed. With `end_seq`, its written entries are left to
+    /// `delete_removed`.
     pub(crate) fn forget_queue(
         &mut self,
-        queue: &Queue,
+        (mut queue, end_seq): (Queue, Option<u64>),
         owner: &QueueOwner,
         due: &mut DueTimes,
         dirty: &mut DirtyRecords,
@@ -163,12 +208,35 @@ impl Queues {
         due.change(queue.next_expiry_ms(), None, || {
             DueKey::Queue(owner.clone())
         });
-        queue
-            .entries
-            .iter()
-            .for_each(|slot| self.forget_entry(owner, slot, dirty, payloads));
-        self.footprint -= queue.footprint();
+        self.resize(|| owner.clone(), Size::of(&queue), Size::default());
         self.read_ahead.forget(owner);
+        let Some(end_seq) = end_seq else {
+            for slot in queue.entries.iter() {
+                self.forget_entry(owner, &slot, dirty, payloads);
+            }
+            return;
+        };
+        let entries = &mut queue.entries;
+        let unwritten = entries.starting_at(entries.first_unwritten());
+        let unwritten: Vec<u64> = unwritten.map(|slot| slot.seq()).collect();
+        for slot in unwritten.into_iter().filter_map(|seq| entries.remove(seq)) {
+            self.forget_entry(owner, &slot, dirty, payloads);
+        }
+        self.removed.add(owner.clone(), end_seq, queue.entries);
+        dirty.mark(RecordKey::Removed(owner.clone()));
+    }
+
+    /// See `Command::DeleteRemoved`.
+    pub(crate) fn delete_removed(
+        &mut self,
+        owner: &QueueOwner,
+        through: u64,
+        dirty: &mut DirtyRecords,
+        payloads: &mut PayloadStore,
+    ) {
+        while let Some(slot) = self.removed.pop(owner, through, dirty) {
+            self.forget_entry(owner, &slot, dirty, payloads);
+        }
     }
 
     /// Applies delivery steps to a queue, skipping unknown sequence numbers. Returns the entries
@@ -183,39 +251,32 @@ impl Queues {
         payloads: &mut PayloadStore,
     ) -> Vec<(Slot, Loss)> {
         let before_ms = queue.next_expiry_ms();
-        let footprint_before = queue.footprint();
+        let before = Size::of(queue);
         let mut lost = Vec::new();
         for (seq, step) in steps {
-            let Some(index) = queue.find(*seq) else {
-                continue;
-            };
-            let Some(slot) = queue.entries.get(index) else {
-                continue;
-            };
-            // Every step ends the entry's need for its message.
-            payloads.release(slot.stored());
-            self.tenants.release(owner, slot);
             let loss = match step {
                 QueueStep::Received => {
-                    if slot.is_written() {
-                        dirty.mark(RecordKey::Entry(owner.clone(), *seq));
+                    if let Some(former) = queue.forget_message(*seq) {
+                        self.release(&former, payloads);
+                        if former.is_written() {
+                            dirty.mark(RecordKey::Entry(owner.clone(), *seq));
+                        }
                     }
-                    queue.forget_message(index);
                     continue;
                 }
                 QueueStep::Completed => None,
                 QueueStep::Expired => Some(Loss::Expired),
                 QueueStep::Dropped(reason) => Some(Loss::Dropped(*reason)),
             };
-            let Some(entry) = queue.take(index) else {
+            let Some(entry) = queue.take(*seq) else {
                 continue;
             };
-            self.uncount(owner, &entry, dirty);
+            self.forget_entry(owner, &entry, dirty, payloads);
             if let Some(loss) = loss {
                 lost.push((entry, loss));
             }
         }
-        self.changed(queue, footprint_before);
+        self.resize(|| owner.clone(), before, Size::of(queue));
         due.change(before_ms, queue.next_expiry_ms(), || {
             DueKey::Queue(owner.clone())
         });
@@ -231,17 +292,10 @@ impl Queues {
     ) {
         self.entry_count = 0;
         self.footprint = 0;
-        self.tenants = TenantEntries::default();
+        self.large.clear();
         for (owner, queue) in queues {
-            self.tenants.load(&owner, queue);
+            self.resize(|| owner.clone(), Size::default(), Size::of(queue));
             due.change(None, queue.next_expiry_ms(), || DueKey::Queue(owner));
-            self.entry_count += queue.entries.len();
-            self.footprint += queue.footprint();
         }
-    }
-
-    fn uncount(&mut self, owner: &QueueOwner, slot: &Slot, dirty: &mut DirtyRecords) {
-        self.entry_count -= 1;
-        dirty.entry_gone(owner, slot.seq(), slot.is_written());
     }
 }

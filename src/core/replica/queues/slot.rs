@@ -6,6 +6,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
+use super::packed::Stub;
 use crate::mqtt::{Message, QoS, SubscriptionIds};
 use crate::replica::payloads::{Budget, PayloadCharge, PayloadStore, StoredAs, StoredEntry};
 use crate::replica::records::{PayloadId, SUMMARY};
@@ -72,7 +73,7 @@ pub enum QueueStep {
     Dropped(DropReason),
 }
 
-/// One queue entry. With its message on disk it takes 24 bytes, or 40 if it can expire.
+/// One queue entry. Once its message is only on disk, the queue packs it.
 #[derive(Debug, Clone)]
 pub struct Slot {
     /// `seq`, with the QoS and two flags in the lowest bits.
@@ -80,6 +81,8 @@ pub struct Slot {
     /// The message's `size_bytes`; 0 without a message.
     bytes: u32,
     stored_as: StoredAs,
+    /// See `TenantEntries`.
+    pub(super) tenant: u32,
     rest: Option<Box<Rest>>,
 }
 
@@ -142,6 +145,7 @@ impl Slot {
             packed,
             bytes,
             stored_as: StoredAs::UNWRITTEN,
+            tenant: 0,
             rest: rest.map(Box::new),
         }
     }
@@ -153,6 +157,7 @@ impl Slot {
             packed: pack(entry),
             bytes: clamped(bytes),
             stored_as: StoredAs::UNWRITTEN,
+            tenant: 0,
             rest,
         }
     }
@@ -163,6 +168,7 @@ impl Slot {
             packed: pack(&entry),
             bytes: clamped(entry.size_bytes() + length),
             stored_as: StoredAs::UNWRITTEN,
+            tenant: 0,
             rest: Some(Box::new(Rest::Referring(Box::new((entry, id))))),
         }
     }
@@ -178,10 +184,7 @@ impl Slot {
     /// What a start needs to know of an entry whose message stays on disk, in a stored format:
     /// `SUMMARY | QoS and flags u8 | size u32 BE`, then the expiry as u64 BE if there is one.
     pub(crate) fn summary(&self) -> SmallVec<u8, 16> {
-        let mut summary = SmallVec::from([
-            SUMMARY,
-            self.packed.to_le_bytes()[0] & ((1 << FACT_BITS) - 1),
-        ]);
+        let mut summary = SmallVec::from([SUMMARY, self.stub().facts]);
         summary.extend(&self.bytes.to_be_bytes());
         self.expires_at_ms()
             .inspect(|at_ms| summary.extend(&at_ms.to_be_bytes()));
@@ -207,6 +210,7 @@ impl Slot {
             packed: (seq << FACT_BITS) | facts,
             bytes,
             stored_as: StoredAs::UNWRITTEN,
+            tenant: 0,
             rest,
         })
     }
@@ -243,11 +247,7 @@ impl Slot {
     }
 
     pub(crate) fn qos(&self) -> QoS {
-        match self.packed & QOS {
-            0 => QoS::AtMostOnce,
-            1 => QoS::AtLeastOnce,
-            _ => QoS::ExactlyOnce,
-        }
+        qos_of(self.packed)
     }
 
     /// Came from a retained message at subscribe time.
@@ -308,13 +308,36 @@ impl Slot {
         }
     }
 
-    /// Forgets the message: the entry waits for PUBCOMP and can't expire any more.
-    pub(super) fn forget_message(&mut self) {
-        self.packed &= !HAS_MESSAGE;
-        self.bytes = 0;
-        self.rest = None;
-        if self.is_written() {
-            self.stored_as = StoredAs::INLINE;
+    /// Forgets the message: the entry waits for PUBCOMP and can't expire any more. Returns the entry
+    /// as it was.
+    pub(super) fn forget_message(&mut self) -> Self {
+        let without = Self {
+            packed: self.packed & !HAS_MESSAGE,
+            bytes: 0,
+            stored_as: if self.is_written() {
+                StoredAs::INLINE
+            } else {
+                StoredAs::UNWRITTEN
+            },
+            tenant: 0,
+            rest: None,
+        };
+        std::mem::replace(self, without)
+    }
+
+    /// Whether the entry is written, and `stub` has all that is in memory of it.
+    pub(super) fn can_pack(&self) -> bool {
+        self.is_written() && matches!(self.rest.as_deref(), None | Some(Rest::Expires(_)))
+    }
+
+    pub(super) fn stub(&self) -> Stub {
+        Stub {
+            seq: self.seq(),
+            facts: self.packed.to_le_bytes()[0] & ((1 << FACT_BITS) - 1),
+            bytes: self.bytes,
+            expires_at_ms: self.expires_at_ms(),
+            stored_as: self.stored_as,
+            tenant: self.tenant,
         }
     }
 
@@ -354,6 +377,32 @@ impl Slot {
             message: None,
             routing_ns: None,
         }
+    }
+}
+
+impl From<Stub> for Slot {
+    fn from(stub: Stub) -> Self {
+        Self {
+            packed: (stub.seq << FACT_BITS) | u64::from(stub.facts),
+            bytes: stub.bytes,
+            stored_as: stub.stored_as,
+            tenant: stub.tenant,
+            rest: stub.expires_at_ms.map(Rest::Expires).map(Box::new),
+        }
+    }
+}
+
+impl Stub {
+    pub(super) fn qos(&self) -> QoS {
+        qos_of(self.facts.into())
+    }
+}
+
+fn qos_of(facts: u64) -> QoS {
+    match facts & QOS {
+        0 => QoS::AtMostOnce,
+        1 => QoS::AtLeastOnce,
+        _ => QoS::ExactlyOnce,
     }
 }
 
@@ -402,7 +451,7 @@ mod tests {
 
     #[test]
     fn a_slot_is_small() {
-        assert!(size_of::<Slot>() <= 24);
+        assert!(size_of::<Slot>() <= 32);
         assert!(size_of::<Rest>() <= 16);
     }
 

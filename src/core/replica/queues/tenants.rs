@@ -4,70 +4,59 @@
 //! published it. A load reads no messages, so those entries count for no tenant after it. Replicas
 //! can therefore differ, and nothing in `apply` may depend on these counts.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::queue::Queue;
 use super::slot::Slot;
-use crate::replica::records::QueueOwner;
-use crate::tenant::{self, Usage, UsageByTenant};
 
-/// The `seq` and the tenant of entries, in `seq` order.
-type Publishers = VecDeque<(u64, Arc<str>)>;
-
+/// Each tenant with queued bytes has a small number, which its entries hold. 0 is no tenant.
 #[derive(Debug, Default)]
 pub(crate) struct TenantEntries {
-    pub usage: UsageByTenant,
-    /// The entries that count for their publishers.
-    published: BTreeMap<QueueOwner, Publishers>,
-}
-
-fn tenant_of(owner: &QueueOwner) -> Option<&str> {
-    match owner {
-        QueueOwner::Session(client) => tenant::of_key(client),
-        QueueOwner::Group(_) => None,
-    }
+    numbers: BTreeMap<Arc<str>, u32>,
+    /// The prefix and the bytes of each number.
+    by_number: BTreeMap<u32, (Arc<str>, u64)>,
+    free: Vec<u32>,
 }
 
 impl TenantEntries {
-    /// Counts the newest entry of a queue.
-    pub(crate) fn charge(&mut self, tenant: &str, owner: QueueOwner, seq: u64, bytes: u64) {
-        self.usage.charge(tenant, Usage::stored(bytes));
-        if tenant_of(&owner).is_none() {
-            let entries = self.published.entry(owner).or_default();
-            entries.push_back((seq, self.usage.name(tenant)));
+    pub(crate) fn bytes(&self, tenant: &str) -> u64 {
+        let number = self.numbers.get(tenant);
+        let found = number.and_then(|number| self.by_number.get(number));
+        found.map_or(0, |(_, bytes)| *bytes)
+    }
+
+    /// Counts an entry that counts for no tenant yet.
+    pub(crate) fn charge(&mut self, tenant: &str, slot: &mut Slot) {
+        let bytes = slot.stored().bytes;
+        if bytes == 0 {
+            return;
         }
+        let known = self.numbers.get(tenant).copied();
+        slot.tenant = known.unwrap_or_else(|| self.add(tenant.into()));
+        if let Some((_, total)) = self.by_number.get_mut(&slot.tenant) {
+            *total += bytes;
+        }
+    }
+
+    fn add(&mut self, tenant: Arc<str>) -> u32 {
+        let next = || u32::try_from(self.numbers.len() + 1).unwrap_or(u32::MAX);
+        let number = self.free.pop().unwrap_or_else(next);
+        self.numbers.insert(Arc::clone(&tenant), number);
+        self.by_number.insert(number, (tenant, 0));
+        number
     }
 
     /// Stops counting an entry that leaves its queue or loses its message.
     #[inline]
-    pub(super) fn release(&mut self, owner: &QueueOwner, slot: &Slot) {
-        if !self.usage.is_empty() {
-            self.release_counted(owner, slot);
-        }
-    }
-
-    fn release_counted(&mut self, owner: &QueueOwner, slot: &Slot) {
-        let amount = Usage::stored(slot.bytes());
-        if let Some(tenant) = tenant_of(owner) {
-            self.usage.release(tenant, amount);
-        } else if let Some(entries) = self.published.get_mut(owner)
-            && let Ok(index) = entries.binary_search_by_key(&slot.seq(), |(seq, _)| *seq)
-            && let Some((_, tenant)) = entries.remove(index)
-        {
-            self.usage.release(&tenant, amount);
-            if entries.is_empty() {
-                self.published.remove(owner);
-            } else if entries.len() * 4 < entries.capacity() {
-                entries.shrink_to(entries.len() * 2);
-            }
-        }
-    }
-
-    pub(super) fn load(&mut self, owner: &QueueOwner, queue: &Queue) {
-        if let Some(tenant) = tenant_of(owner) {
-            let bytes = queue.entries.iter().map(Slot::bytes).sum();
-            self.usage.charge(tenant, Usage::stored(bytes));
+    pub(super) fn release(&mut self, slot: &Slot) {
+        let Some((tenant, total)) = self.by_number.get_mut(&slot.tenant) else {
+            return;
+        };
+        *total -= slot.stored().bytes;
+        if *total == 0 {
+            self.numbers.remove(tenant);
+            self.by_number.remove(&slot.tenant);
+            self.free.push(slot.tenant);
         }
     }
 }

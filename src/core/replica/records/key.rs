@@ -67,6 +67,8 @@ pub(crate) enum RecordKey {
     Excess(QueueOwner),
     /// See `Command::SetShortage`; since cluster version 10.
     Shortage,
+    /// See `queues::removed`; since cluster version 12. It sorts before the entries.
+    Removed(QueueOwner),
     Session(ByteString),
     QueueHead(ByteString),
     Subscription(ByteString, SubscriptionFilter),
@@ -147,6 +149,8 @@ const LIMITS: u8 = 0x04;
 const RULES: u8 = 0x05;
 const EXCESS_MAX: u8 = 0x06;
 const SHORTAGE: u8 = 0x07;
+const REMOVED_SESSION: u8 = 0x08;
+const REMOVED_GROUP: u8 = 0x09;
 const SESSION: u8 = 0x10;
 const QUEUE_HEAD: u8 = 0x11;
 const SUBSCRIPTION: u8 = 0x12;
@@ -243,6 +247,13 @@ impl RecordKey {
             Self::Excess(QueueOwner::Session(client)) => joined(SESSION_EXCESS, &[client.as_ref()]),
             Self::Excess(QueueOwner::Group(GroupId { share, filter })) => joined(
                 GROUP_EXCESS,
+                &[&length(share), share.as_ref(), filter.as_ref()],
+            ),
+            Self::Removed(QueueOwner::Session(client)) => {
+                joined(REMOVED_SESSION, &[client.as_ref()])
+            }
+            Self::Removed(QueueOwner::Group(GroupId { share, filter })) => joined(
+                REMOVED_GROUP,
                 &[&length(share), share.as_ref(), filter.as_ref()],
             ),
             Self::Session(client) => joined(SESSION, &[client.as_ref()]),
@@ -420,6 +431,8 @@ impl RecordKey {
             }),
             SESSION_EXCESS => Self::Excess(QueueOwner::Session(name(rest)?)),
             GROUP_EXCESS => Self::Excess(QueueOwner::Group(group(rest)?)),
+            REMOVED_SESSION => Self::Removed(QueueOwner::Session(name(rest)?)),
+            REMOVED_GROUP => Self::Removed(QueueOwner::Group(group(rest)?)),
             HELD => Self::Held(group(rest)?),
             GROUP_EPOCH => Self::GroupEpoch(group(rest)?),
             CLAIM => Self::Claim(name(rest)?),

@@ -61,11 +61,8 @@ impl Sessions {
         for (seq, group) in unsent {
             self.footprint.queues -= assignment_bytes(&group);
             dirty.gone(RecordKey::Assigned(client.clone(), seq));
-            let Some(slot) = session
-                .queue
-                .find(seq)
-                .and_then(|index| queues.change(&mut session.queue, |queue| queue.take(index)))
-            else {
+            let owner = || QueueOwner::Session(client.clone());
+            let Some(slot) = queues.change(&mut session.queue, owner, |it| it.take(seq)) else {
                 continue;
             };
             returned.push((group, slot));

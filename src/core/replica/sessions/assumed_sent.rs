@@ -5,6 +5,7 @@
 //! it is reported as expired, and the client gets only its PUBREL. A client that has the message
 //! then frees its Packet Identifier, and any other just answers with PUBCOMP.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use bytestring::ByteString;
@@ -52,7 +53,7 @@ impl Sessions {
                 return self.assumed_sent.remove(client, dirty);
             }
             (Some(seq), Some(known_seq)) if seq > known_seq => seq,
-            (None, None) if session.queue.expiry_count > 0 => sent_seq,
+            (None, None) if session.queue.entries.expiry_count() > 0 => sent_seq,
             _ => return,
         };
         self.assumed_sent.0.insert(client.clone(), known_seq);
@@ -60,10 +61,10 @@ impl Sessions {
     }
 
     /// The QoS 2 entry with this `seq`, if it is only assumed to have been sent.
-    pub(crate) fn assumed_sent_entry(&self, client: &str, seq: u64) -> Option<&Slot> {
+    pub(crate) fn assumed_sent_entry(&self, client: &str, seq: u64) -> Option<Cow<'_, Slot>> {
         let known_seq = *self.assumed_sent.0.get(client)?;
         let session = self.table.get(client)?;
-        let slot = session.queue.entries.get(session.queue.find(seq)?)?;
+        let slot = session.queue.entries.by_seq(seq)?;
         let is_assumed = known_seq < seq && seq <= session.queue_head.sent_seq;
         (is_assumed && slot.qos() == QoS::ExactlyOnce).then_some(slot)
     }
@@ -84,7 +85,7 @@ impl Sessions {
                 && let Some(slot) = self.assumed_sent_entry(client, *seq)
             {
                 *step = QueueStep::Received;
-                expired.extend(slot.has_message().then(|| slot.clone()));
+                expired.extend(slot.has_message().then(|| slot.into_owned()));
             }
         }
         Some((steps, expired))

@@ -155,11 +155,11 @@ impl State {
     /// Like `message_to_move`, for an entry that is still in a shared subscription's queue.
     pub(crate) fn message_of_group(&mut self, id: &GroupId, seq: u64) -> Option<Arc<Message>> {
         let queue = &self.groups.get(id)?.queue;
-        let slot = queue.entries.get(queue.find(seq)?)?;
+        let slot = queue.entries.by_seq(seq)?.into_owned();
         if !slot.is_stub() {
-            return slot.message().cloned();
+            return slot.into_message();
         }
-        self.message_to_move(&QueueOwner::Group(id.clone()), &slot.clone())
+        self.message_to_move(&QueueOwner::Group(id.clone()), &slot)
     }
 
     /// Whether a read failed on a damaged message that has no other copy.

@@ -1,16 +1,17 @@
 //! Adds up the memory that the parts of a shard have counted.
 
 use super::State;
-use crate::replica::footprint::{Footprint, PAYLOAD_BYTES, retained_bytes};
+use crate::replica::footprint::{ENTRY_BYTES, Footprint, PAYLOAD_BYTES, retained_bytes};
 
 impl State {
     /// The memory of all stored items, in constant time. Replicas differ only by the payloads that
-    /// they store apart. It leaves out the bounded tables that no deletion empties: the outbox, the
+    /// they store apart, and by removed queues. It leaves out the bounded tables that no deletion empties: the outbox, the
     /// presence log, claims, cut-offs and caches. `Table::footprint` has the filters and groups.
     pub fn footprint(&self) -> Footprint {
         let without_disk = |bytes| if self.disk.is_none() { bytes } else { 0 };
         let payloads = Footprint {
             queues: self.payloads.len() as u64 * PAYLOAD_BYTES
+                + self.queues.removed.entry_count() as u64 * ENTRY_BYTES
                 + without_disk(self.payloads.stored_bytes()),
             channels: without_disk(self.channels.stored_bytes()),
             ..Footprint::default()

@@ -298,6 +298,7 @@ fn kinds() -> Vec<(&'static str, Store)> {
         ("17 queued messages", queue(17, None, 1)),
         ("129 queued messages", queue(129, None, 1)),
         ("256 queued messages", queue(256, None, 1)),
+        ("700 queued messages", queue(700, None, 1)),
         ("1 queued message that expires", queue(1, Some(60), 1)),
         ("40 queued messages that expire", queue(40, Some(60), 1)),
         ("4 queued messages of 16 KiB", queue(4, None, 16 * 1024)),
@@ -361,7 +362,7 @@ fn a_subscription_is_charged_at_least_what_it_adds_to_the_count() {
 }
 
 #[test]
-fn a_queue_frees_its_buffer_as_it_shrinks() {
+fn an_empty_queue_keeps_no_memory() {
     let mut bench = Bench::new();
     open(&mut bench, "c", |_| {});
     for _ in 0..100 {
@@ -370,8 +371,7 @@ fn a_queue_frees_its_buffer_as_it_shrinks() {
     for seq in 1..=100 {
         bench.acknowledge("c", CONNECTION, seq, QueueStep::Completed);
         let queue = &bench.state.stored_session("c").unwrap().queue;
-        assert!(queue.entries.capacity() <= 4 * queue.entries.len());
-        assert_eq!(queue.expiring.get().is_none(), seq == 100);
+        assert_eq!(queue.footprint() == 0, seq == 100);
     }
     bench.run(disconnect("c", CONNECTION, false));
     open(&mut bench, "other", |_| {});

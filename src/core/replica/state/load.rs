@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytestring::ByteString;
 use serde::de::DeserializeOwned;
 
-use super::{Head, State, all_queues};
+use super::{Head, State, all_queues, queue_mut};
 use crate::mqtt::{GroupId, Message, SubscriptionFilter};
 use crate::replica::due::DueTimes;
 use crate::replica::format::EventReader;
@@ -24,6 +24,7 @@ use crate::replica::sessions::{
     Lifetime, SessionFormat, Stored, StoredSession, SubscriptionRecord, decode_session,
 };
 use crate::signal::Lifecycle;
+use crate::tenant;
 
 impl State {
     /// Loads one record. Pass records in key order or in the order of `records`, then call
@@ -61,8 +62,11 @@ impl State {
                 decode::<()>(key, value)?;
                 self.owner(key, &client)?.received.insert(packet_id);
             }
-            RecordKey::Entry(QueueOwner::Session(client), seq) => {
-                self.load_session_entry(&client, seq, key, value)?
+            RecordKey::Entry(owner, seq) => self.load_entry(owner, seq, key, value)?,
+            RecordKey::Removed(owner) => {
+                let end_seq = decode(key, value)?;
+                check_seq(key, end_seq)?;
+                self.queues.removed.load(owner, end_seq);
             }
             RecordKey::Assigned(client, seq) => self.load_assigned(client, seq, key, value)?,
             RecordKey::Consumer(ConsumerRecord::Checkpoint(name)) => {
@@ -113,9 +117,6 @@ impl State {
                 _ = self.waits.until_ms.insert((id, cause), decode(key, value)?)
             }
             RecordKey::Group(id) => self.load_group(id, key, value)?,
-            RecordKey::Entry(QueueOwner::Group(id), seq) => {
-                self.load_group_entry(&id, seq, key, value)?
-            }
             RecordKey::Held(id) => {
                 self.groups.held.insert(id, decode(key, value)?);
             }
@@ -224,20 +225,47 @@ impl State {
         Ok(())
     }
 
-    fn load_session_entry(
+    fn load_entry(
         &mut self,
-        client: &ByteString,
+        owner: QueueOwner,
         seq: u64,
         key: &[u8],
         value: &[u8],
     ) -> Result<(), RecordError> {
-        check_order(&self.owner(key, client)?.queue, key, seq)?;
-        let slot = self.load_slot(key, value, seq)?;
-        let queue = &mut self.owner(key, client)?.queue;
-        // `finish_load` builds the index of the entries that may expire.
-        queue.shielded = u32::MAX;
-        queue.append(slot);
+        let is_removed = (self.queues.removed.end_seq(&owner)).is_some_and(|end| seq < end);
+        if !is_removed {
+            let missing = match owner {
+                QueueOwner::Session(_) => "its session is missing",
+                QueueOwner::Group(_) => "its group is missing",
+            };
+            let queue = self.queue_of(&owner).ok_or_else(|| damaged(key, missing))?;
+            check_order(queue, key, seq)?;
+        }
+        let mut slot = self.load_slot(key, value, seq)?;
+        if let QueueOwner::Session(client) = &owner
+            && let Some(tenant) = tenant::of_key(client)
+        {
+            self.queues.tenants.charge(tenant, &mut slot);
+        }
+        if is_removed {
+            self.queues.removed.load_entry(&owner, slot);
+        } else if let Some(queue) = queue_mut(&mut self.sessions, &mut self.groups, &owner) {
+            queue.append(slot);
+        }
+        if self.loading.as_ref() != Some(&owner) {
+            self.pack_loaded();
+            self.loading = Some(owner);
+        }
         Ok(())
+    }
+
+    /// Packs the last block of the queue that was being loaded. The others are packed when full.
+    fn pack_loaded(&mut self) {
+        let owner = self.loading.take();
+        let queue = owner.and_then(|it| queue_mut(&mut self.sessions, &mut self.groups, &it));
+        if let Some(queue) = queue {
+            queue.entries.pack(u64::MAX);
+        }
     }
 
     fn load_assigned(
@@ -280,30 +308,10 @@ impl State {
     fn load_group(&mut self, id: GroupId, key: &[u8], value: &[u8]) -> Result<(), RecordError> {
         let group = decode::<Group>(key, value)?;
         check_seq(key, group.queue_head.next_seq)?;
-        let queue = Queue {
-            reserved_seq: group.queue_head.sent_seq,
-            ..Queue::default()
-        };
+        let mut queue = Queue::default();
+        queue.reserve(group.queue_head.sent_seq);
         self.groups.index_limit(&id, group.queue_head.limit);
         self.groups.by_id.insert(id, Group { queue, ..group });
-        Ok(())
-    }
-
-    fn load_group_entry(
-        &mut self,
-        id: &GroupId,
-        seq: u64,
-        key: &[u8],
-        value: &[u8],
-    ) -> Result<(), RecordError> {
-        let missing = || damaged(key, "its group is missing");
-        check_order(&self.groups.get(id).ok_or_else(missing)?.queue, key, seq)?;
-        let slot = self.load_slot(key, value, seq)?;
-        self.groups
-            .get_mut(id)
-            .ok_or_else(missing)?
-            .queue
-            .append(slot);
         Ok(())
     }
 
@@ -398,6 +406,7 @@ impl State {
     /// Rebuilds the derived state: deadlines, counts and connections per node.
     pub fn finish_load(&mut self) {
         self.event_reader = EventReader::default();
+        self.pack_loaded();
         for id in self.payloads.find_uploads() {
             match self
                 .disk

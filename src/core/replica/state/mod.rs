@@ -111,6 +111,8 @@ pub struct State {
     pub(super) disconnected: Vec<ByteString>,
     /// A backup was restored since the last `take_changes`.
     pub(super) has_restored: bool,
+    /// The queue whose entries are being loaded.
+    loading: Option<QueueOwner>,
     /// Empty after `finish_load`.
     event_reader: EventReader,
     failure: OnceLock<ReadError>,
@@ -177,6 +179,7 @@ impl State {
             is_writing: false,
             disconnected: Vec::new(),
             has_restored: false,
+            loading: None,
             event_reader: EventReader::default(),
             failure: OnceLock::new(),
             lost_at_load: Vec::new(),

@@ -1,5 +1,7 @@
 //! Read access to the queues of sessions and shared subscriptions.
 
+use std::borrow::Cow;
+
 use bytestring::ByteString;
 
 use super::State;
@@ -23,7 +25,7 @@ impl State {
     }
 
     /// How many more messages a session's queue accepts. `None` if there is no such queue, or if it
-    /// discards its oldest entry when full, or is in its grace period.
+    /// is unlimited, discards its oldest entry when full, or is in its grace period.
     pub fn free_capacity(&self, client: &str) -> Option<usize> {
         self.free_entries(&QueueOwner::Session(client.into()), 0)
     }
@@ -39,7 +41,7 @@ impl State {
     fn free_entries(&self, owner: &QueueOwner, held: u32) -> Option<usize> {
         let (queue, head) = self
             .queue_and_head(owner)
-            .filter(|_| self.grace(owner).is_none())?;
+            .filter(|_| !self.is_unlimited(owner) && self.grace(owner).is_none())?;
         let limit = head
             .limit
             .saturating_add(held)
@@ -98,17 +100,28 @@ impl State {
     /// Number of entries up to `seq` that are still in a session's queue. If all were sent, these
     /// are the unacknowledged ones.
     pub fn handed_out(&self, client: &str, seq: u64) -> usize {
-        self.sessions.get(client).map_or(0, |session| {
-            session
-                .queue
-                .entries
-                .partition_point(|entry| entry.seq() <= seq)
-        })
+        (self.sessions.get(client)).map_or(0, |session| session.queue.entries.count_through(seq))
+    }
+
+    /// The number and the bytes of a queue's messages.
+    pub fn queue_size(&self, owner: &QueueOwner) -> Option<(usize, u64)> {
+        self.queue_of(owner).map(|it| (it.len(), it.bytes()))
+    }
+
+    /// Up to `max` of the largest queues with their bytes, from the largest on. It visits no others,
+    /// and leaves out those below 64 KiB.
+    pub fn largest_queues(&self, max: usize) -> Vec<(QueueOwner, u64)> {
+        let with_bytes = |owner: &QueueOwner| Some((owner.clone(), self.queue_of(owner)?.bytes()));
+        let mut largest: Vec<_> = (self.queues.largest().take(max))
+            .filter_map(with_bytes)
+            .collect();
+        largest.sort_by_key(|(_, bytes)| std::cmp::Reverse(*bytes));
+        largest
     }
 
     /// What the tenant with this prefix holds in this replica.
     pub fn tenant_usage(&self, tenant: &str) -> Usage {
-        self.queues.tenants.usage.get(tenant) + self.retained.tenants.get(tenant)
+        Usage::stored(self.queues.tenants.bytes(tenant)) + self.retained.tenants.get(tenant)
     }
 
     /// Queued messages of all sessions and groups.
@@ -161,7 +174,7 @@ impl State {
     pub fn is_queued(&self, client: &str, seq: u64) -> bool {
         self.sessions
             .get(client)
-            .is_some_and(|session| session.queue.find(seq).is_some())
+            .is_some_and(|session| session.queue.entries.contains(seq))
     }
 
     /// The groups of a member's assigned entries that were never sent. `sent_seq` is the highest
@@ -248,7 +261,7 @@ impl State {
         let slot = self
             .sessions
             .get(client)
-            .and_then(|session| session.queue.entries.get(session.queue.find(seq)?));
+            .and_then(|session| session.queue.entries.by_seq(seq));
         slot.is_some_and(|slot| !slot.has_message())
     }
 
@@ -308,7 +321,7 @@ impl State {
     /// The payload of an entry, if it can be read from disk in ranges.
     pub fn stored_payload(&self, owner: &QueueOwner, seq: u64) -> Option<StoredPayload> {
         let queue = self.queue_of_owner(owner)?;
-        let slot = queue.entries.get(queue.find(seq)?)?;
+        let slot = queue.entries.by_seq(seq)?;
         self.payloads.on_disk(slot.stored(), self.disk.as_ref()?)
     }
 
@@ -353,12 +366,12 @@ impl State {
         let Some(session) = self.sessions.get(client) else {
             return Vec::new();
         };
-        let is_expired = |slot: &&Slot| {
+        let is_expired = |slot: &Cow<'_, Slot>| {
             slot.expires_at_ms()
                 .is_some_and(|at_ms| shift(at_ms, self.to_local_ms()) <= wall_ms)
         };
         // A QoS 2 delivery that has begun is completed [MQTT-4.3.3-7].
-        let may_expire = |slot: &&Slot| {
+        let may_expire = |slot: &Cow<'_, Slot>| {
             slot.qos() != QoS::ExactlyOnce || slot.seq() > session.queue_head.sent_seq
         };
         let unsent = session
@@ -369,7 +382,7 @@ impl State {
             .after(after, unsent)
             .filter(is_expired)
             .filter(may_expire)
-            .map(Slot::seq)
+            .map(|slot| slot.seq())
             .collect()
     }
 
@@ -387,14 +400,14 @@ impl State {
     ) -> Option<Vec<u64>> {
         let is_releasable = |seq: &u64| {
             let slot = self.sessions.assumed_sent_entry(client, *seq);
-            slot.and_then(Slot::expires_at_ms)
+            slot.and_then(|slot| slot.expires_at_ms())
                 .is_some_and(|at_ms| shift(at_ms, self.to_local_ms()) <= wall_ms)
         };
         let session = self.sessions.get(client).filter(|_| is_releasable(&seq))?;
         let (earlier, later): (Vec<u64>, Vec<u64>) = (session.queue.entries.iter())
             .take_while(|slot| slot.seq() <= session.queue_head.sent_seq)
             .filter(|slot| slot.qos() == QoS::ExactlyOnce && slot.has_message())
-            .map(Slot::seq)
+            .map(|slot| slot.seq())
             .partition(|other| *other < seq);
         if earlier.len() > suspended {
             return Some(Vec::new());
@@ -405,7 +418,7 @@ impl State {
     /// The entries of `seqs` that are no longer in a shared subscription's queue.
     pub fn missing_in_group(&self, group: &GroupId, seqs: impl Iterator<Item = u64>) -> Vec<u64> {
         let queue = self.groups.get(group).map(|kept| &kept.queue);
-        seqs.filter(|seq| queue.is_none_or(|queue| queue.find(*seq).is_none()))
+        seqs.filter(|seq| queue.is_none_or(|queue| !queue.entries.contains(*seq)))
             .collect()
     }
 
@@ -436,7 +449,7 @@ impl State {
                 read => read.map_err(|error| self.fail(error)).ok()?,
             }
         };
-        let whole = |slot: &Slot| slot.entry().or_else(|| read(slot));
+        let whole = |slot: Cow<'_, Slot>| slot.entry().or_else(|| read(&slot));
         queue.after(after, max).filter_map(whole).collect()
     }
 }

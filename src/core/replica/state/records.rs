@@ -58,6 +58,7 @@ impl State {
                 .chain(skews)
                 .chain(limits)
                 .chain(rules)
+                .chain(self.queues.removed.records())
                 .chain(self.session_records())
                 .chain(self.group_records())
                 .chain(self.excesses.records())
@@ -288,10 +289,8 @@ impl State {
                 self.waits.until_ms.get(&(id.clone(), *cause)).map(encode)
             }
             RecordKey::Group(id) => self.groups.get(id).map(encode),
-            RecordKey::Entry(owner, seq) => {
-                let queue = self.queue_of(owner)?;
-                self.slot_value(owner, queue.entries.get(queue.find(*seq)?)?)
-            }
+            RecordKey::Entry(owner, seq) => self.slot_value(owner, &*self.slot(owner, *seq)?),
+            RecordKey::Removed(owner) => self.queues.removed.end_seq(owner).as_ref().map(encode),
             RecordKey::Held(id) => self.groups.held.get(id).map(encode),
             RecordKey::GroupEpoch(id) => self.groups.epochs.get(id).map(encode),
             RecordKey::FirstGroupSeq => self.groups.first_seq.as_ref().map(encode),
@@ -323,7 +322,7 @@ impl State {
         owner: QueueOwner,
     ) -> impl Iterator<Item = Record> + 'a {
         queue.entries.iter().filter_map(move |slot| {
-            Some((owner.entry_key(slot.seq()), self.slot_value(&owner, slot)?))
+            Some((owner.entry_key(slot.seq()), self.slot_value(&owner, &slot)?))
         })
     }
 

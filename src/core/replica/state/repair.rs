@@ -3,6 +3,7 @@
 //! Replicas store the same messages in different records (`sharing`). So a replica asks for a
 //! message by its queue and position, and makes its own record from the answer.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -130,7 +131,7 @@ impl State {
                     .id_of(slot.stored())
                     .is_none_or(PayloadId::is_message);
                 return Some(match slot.entry() {
-                    Some(entry) => Source::Memory(self.entry_value(slot, entry)),
+                    Some(entry) => Source::Memory(self.entry_value(&slot, entry)),
                     None => Source::Peer(vec![Wanted::Entry {
                         key: key.encode().into(),
                         with_payload,
@@ -208,7 +209,7 @@ impl State {
     pub fn value_from_copy(&self, key: &[u8], copy: &[u8]) -> Option<Vec<u8>> {
         let parsed = RecordKey::decode(key).ok()?;
         if let RecordKey::Entry(owner, seq) = &parsed {
-            return Some(self.entry_value(self.slot(owner, *seq)?, decode(key, copy).ok()?));
+            return Some(self.entry_value(&*self.slot(owner, *seq)?, decode(key, copy).ok()?));
         }
         Some(payload_of(&parsed).map_or_else(
             || copy.to_vec(),
@@ -340,7 +341,7 @@ impl State {
         }
         for key in keys {
             if let RecordKey::Entry(owner, seq) = key
-                && self.slot(&owner, seq).is_some_and(Slot::is_stub)
+                && self.slot(&owner, seq).is_some_and(|slot| slot.is_stub())
             {
                 found.entry(owner).or_default().push(seq);
             }
@@ -360,9 +361,8 @@ impl State {
         self.channels.topic_of(id).map(|topic| topic.to_string())
     }
 
-    pub(super) fn slot(&self, owner: &QueueOwner, seq: u64) -> Option<&Slot> {
-        let queue = self.queue_of(owner)?;
-        queue.entries.get(queue.find(seq)?)
+    pub(super) fn slot(&self, owner: &QueueOwner, seq: u64) -> Option<Cow<'_, Slot>> {
+        self.queue_of(owner)?.entries.by_seq(seq)
     }
 
     fn entry_value(&self, slot: &Slot, entry: QueueEntry) -> Vec<u8> {
@@ -374,11 +374,11 @@ impl State {
     /// Visits the queue entries that refer to the payload store.
     fn for_each_reference(&self, mut visit: impl FnMut(&QueueOwner, &Slot, PayloadId)) {
         for (owner, queue) in all_queues(&self.sessions, &self.groups) {
-            for slot in &queue.entries {
+            for slot in queue.entries.iter() {
                 self.payloads
                     .id_of(slot.stored())
                     .into_iter()
-                    .for_each(|id| visit(&owner, slot, id));
+                    .for_each(|id| visit(&owner, &slot, id));
             }
         }
     }

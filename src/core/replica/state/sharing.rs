@@ -4,6 +4,7 @@
 //! never enters the store. Replicas write at different moments and may decide differently. Nothing
 //! in `apply` may depend on the decision, and `State::digest` ignores it.
 
+use std::borrow::Cow;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
@@ -120,7 +121,7 @@ impl State {
             let queue = queue_mut(&mut self.sessions, &mut self.groups, owner);
             for slot in queue
                 .into_iter()
-                .flat_map(|queue| queue.entries.range_mut(*first..))
+                .flat_map(|queue| queue.entries.unpacked_mut(*first))
             {
                 let Some(message) = slot.message().filter(|message| !is_small(message)).cloned()
                 else {
@@ -168,6 +169,7 @@ impl State {
                 | RecordKey::ExcessMax
                 | RecordKey::Shortage
                 | RecordKey::Excess(_)
+                | RecordKey::Removed(_)
                 | RecordKey::Limits
                 | RecordKey::Channel(_)
                 | RecordKey::Access(_)
@@ -254,16 +256,12 @@ impl State {
             return self.payloads.refer(key, id);
         };
         let queue = queue_mut(&mut self.sessions, &mut self.groups, owner);
-        if let Some(slot) = queue.and_then(|queue| {
-            queue
-                .find(*seq)
-                .and_then(|index| queue.entries.get_mut(index))
-        }) {
+        if let Some(slot) = queue.and_then(|queue| queue.entries.unpacked_mut(*seq).next()) {
             slot.set_written(id, &mut self.payloads);
         }
     }
 
-    fn slots(&self) -> impl Iterator<Item = &Slot> {
+    fn slots(&self) -> impl Iterator<Item = Cow<'_, Slot>> {
         let sessions = self
             .sessions
             .table
@@ -271,7 +269,7 @@ impl State {
             .map(|session| &*session.queue);
         sessions
             .chain(self.groups.by_id.values().map(|group| &group.queue))
-            .flat_map(|queue| &queue.entries)
+            .flat_map(|queue| queue.entries.iter())
     }
 
     /// The payload of a retained message or outbox event. A changed record has none until it is
@@ -311,8 +309,9 @@ impl State {
     /// Checks that every referenced payload is stored, that every other one is freed by the next
     /// write, and that the byte counts are right. It reads the disk, so use it only for checks.
     pub fn check_payloads(&self) -> Result<(), String> {
+        let slots = self.slots().chain(self.queues.removed.slots());
         self.payloads
-            .check(self.slots().map(|slot| (slot.seq(), slot.stored())))?;
+            .check(slots.map(|slot| (slot.seq(), slot.stored())))?;
         let exists = |key: &RecordKey| {
             matches!(key, RecordKey::Retained(topic) if self.retained.tree.get(topic).is_some())
                 || matches!(key, RecordKey::Outbox(position) if self.outbox.get(*position).is_some())

@@ -39,7 +39,7 @@ impl State {
     pub fn take_changes_and_new(&mut self) -> (Vec<RecordChange>, Vec<NewRecord>) {
         let with_start = |owner| {
             Some(NewEntries {
-                first: self.queue_of(&owner)?.first_unwritten(),
+                first: self.queue_of(&owner)?.entries.first_unwritten(),
                 owner,
             })
         };
@@ -84,11 +84,7 @@ impl State {
         if !removed.is_empty() {
             for (owner, seqs) in removed {
                 let queue = self.queue_of(&owner);
-                let value = |seq| {
-                    queue.and_then(|queue| {
-                        self.slot_value(&owner, queue.entries.get(queue.find(seq)?)?)
-                    })
-                };
+                let value = |seq| self.slot_value(&owner, &*queue?.entries.by_seq(seq)?);
                 changes.extend(seqs.map(|seq| (owner.entry_key(seq), value(seq))));
             }
             // The stable sort merges parts that are already in order.
@@ -100,8 +96,8 @@ impl State {
             let slots = self
                 .queue_of(owner)
                 .into_iter()
-                .flat_map(|queue| queue.entries.range(*first..));
-            new.extend(slots.filter_map(|slot| self.new_entry(owner, slot)));
+                .flat_map(|queue| queue.entries.starting_at(*first));
+            new.extend(slots.filter_map(|slot| self.new_entry(owner, &slot)));
             // A queue that was removed and created again has the keys of its predecessor.
             let keys = new
                 .get(start)
@@ -196,19 +192,16 @@ impl State {
                     (&mut group.queue, true)
                 }
             };
-            for (index, slot) in queue
-                .entries
-                .iter_mut()
-                .enumerate()
-                .skip(first)
-                .filter(|(_, slot)| slot.is_written())
-            {
-                if is_served && index < RESIDENT_FIRST && !slot.is_stub() {
+            let entries = &mut queue.entries;
+            let last_resident = (entries.get(RESIDENT_FIRST - 1)).map_or(u64::MAX, |it| it.seq());
+            for slot in entries.unpacked_mut(first).filter(|it| it.is_written()) {
+                if is_served && slot.seq() <= last_resident && !slot.is_stub() {
                     slot.keep_within(&disk.budget);
                 } else {
                     slot.evict();
                 }
             }
+            entries.pack(first);
         }
         for client in std::mem::take(&mut self.disconnected) {
             if let Some(session) = self
@@ -216,12 +209,7 @@ impl State {
                 .get_mut(&client)
                 .filter(|session| session.connection.is_none())
             {
-                session
-                    .queue
-                    .entries
-                    .iter_mut()
-                    .take(RESIDENT_FIRST)
-                    .for_each(Slot::evict);
+                session.queue.entries.evict_first(RESIDENT_FIRST);
             }
         }
         self.payloads.evict();

@@ -36,12 +36,13 @@ pub(crate) fn of_session(
     steps: &[(u64, QueueStep)],
 ) -> Option<MayWait> {
     let entries = &session.queue.entries;
+    let seqs = entries.iter().map(|slot| slot.seq());
     let window = session.window().min(window.into());
     if steps.iter().any(|(_, step)| *step != QueueStep::Completed) {
         None
     } else if entries.len() * 2 < window && is_short(state, &session.queue, &session.queue_head) {
         Some(MayWait::ShortQueue)
-    } else if leaves_most_of_window(entries.iter().map(|slot| slot.seq()), window, steps) {
+    } else if leaves_most_of_window((entries.len(), seqs), window, steps) {
         Some(MayWait::Backlog)
     } else {
         None
@@ -52,11 +53,11 @@ pub(crate) fn of_session(
 /// has the others to work on. An acknowledgement of any of those is submitted at once, and takes
 /// the waiting ones with it.
 fn leaves_most_of_window(
-    mut queued: impl ExactSizeIterator<Item = u64>,
+    (len, mut queued): (usize, impl Iterator<Item = u64>),
     window: usize,
     steps: &[(u64, QueueStep)],
 ) -> bool {
-    queued.len() > window
+    len > window
         && queued
             .nth(window / WINDOW_PART)
             .is_some_and(|limit| steps.iter().all(|(seq, _)| *seq < limit))
@@ -84,7 +85,7 @@ mod tests {
                 .collect();
             let queue: Vec<u64> = (1..=queued).collect();
             assert_eq!(
-                leaves_most_of_window(queue.into_iter(), window, &steps),
+                leaves_most_of_window((queue.len(), queue.into_iter()), window, &steps),
                 expected,
                 "{seqs:?} of {queued} in {window}"
             );

@@ -58,7 +58,7 @@ impl State {
             .queues
             .push(queue, without_payload, bounds, owner, &mut self.due);
         let entries = &mut session.queue.entries;
-        let Some(newest) = entries.back_mut().filter(|_| pushed != Pushed::Refused) else {
+        let Some(newest) = entries.newest_mut().filter(|_| pushed != Pushed::Refused) else {
             if let Some(message) = self.message_to_report(scope, &owner(), slot(0)) {
                 self.record_push(scope, pushed, (&message, qos), tenant, owner);
             }

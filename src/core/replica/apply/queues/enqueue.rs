@@ -9,10 +9,10 @@ use crate::replica::apply::scope::Scope;
 use crate::replica::command::{DroppedTargets, Identity, RoutingOptions, Subject, Target, Targets};
 use crate::replica::event::Outcome;
 use crate::replica::ids::ConnectionRef;
-use crate::replica::queues::{Bounds, Loss, Pushed, QueueEntry, QueueStep, Slot};
+use crate::replica::queues::{Bounds, Loss, Pushed, QueueEntry, QueueStep, Queues, Slot};
 use crate::replica::records::QueueOwner;
 use crate::replica::since;
-use crate::replica::state::State;
+use crate::replica::state::{State, queue_mut};
 use crate::signal::{DROP_DETAIL, DropReason, Receiver};
 use crate::tenant;
 
@@ -208,7 +208,7 @@ impl State {
                 return;
             }
         };
-        self.queues.count_entry(
+        Queues::count_entry(
             message.size_bytes() as u64,
             &mut self.dirty,
             &mut self.payloads,
@@ -238,9 +238,9 @@ impl State {
     }
 
     fn charge_newest_entry(&mut self, tenant: &str, owner: QueueOwner) {
-        let newest = self.queue_of(&owner).and_then(|queue| queue.entries.back());
-        if let Some((seq, bytes)) = newest.map(|slot| (slot.seq(), slot.bytes())) {
-            self.queues.tenants.charge(tenant, owner, seq, bytes);
+        let queue = queue_mut(&mut self.sessions, &mut self.groups, &owner);
+        if let Some(slot) = queue.and_then(|queue| queue.entries.newest_mut()) {
+            self.queues.tenants.charge(tenant, slot);
         }
     }
 

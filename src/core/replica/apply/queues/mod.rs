@@ -27,3 +27,5 @@ mod limits_test;
 mod queue_test;
 #[cfg(test)]
 pub(super) mod removal_test;
+#[cfg(test)]
+mod removed_test;

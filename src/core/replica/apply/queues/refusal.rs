@@ -35,7 +35,7 @@ impl State {
             None => return,
         };
         let queue = self.queue_of(&owner);
-        let Some(slot) = queue.and_then(|it| it.entries.get(it.find(seq)?)).cloned() else {
+        let Some(slot) = queue.and_then(|it| Some(it.entries.by_seq(seq)?.into_owned())) else {
             return;
         };
         let receiver = match self.sessions.receiver_of(&owner, seq) {

@@ -1,16 +1,21 @@
 //! Removes queued messages that were not delivered, and counts them by queue and reason.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+
+use bytestring::ByteString;
 
 use crate::fault_injection::{QueueFault, is_queue_fault};
 use crate::mqtt::{GroupId, QoS};
 use crate::replica::apply::scope::Scope;
+use crate::replica::command::Command;
 use crate::replica::event::Event;
 use crate::replica::outbox::OutboxEvent;
-use crate::replica::queues::{Queue, QueueStep, Slot};
+use crate::replica::queues::{Queue, QueueHead, QueueStep, STEP_ENTRIES, Slot, Tally};
 use crate::replica::records::{QueueOwner, WaitCause};
 use crate::replica::sessions::{is_internal, reported};
+use crate::replica::since;
 use crate::replica::state::{State, queue_mut};
 use crate::signal::namespace::{Annotation, Namespace, is_in_namespace};
 use crate::signal::removal::{Removal, RemovalReason};
@@ -22,9 +27,9 @@ const END_ENTRIES_MAX: usize = 256;
 const END_BYTES_MAX: u64 = 1024 * 1024;
 
 /// The first of these entries, as many as one command removes and reports.
-pub(super) fn one_step<'a>(slots: impl Iterator<Item = &'a Slot>) -> Vec<u64> {
+pub(super) fn one_step<'a>(slots: impl Iterator<Item = Cow<'a, Slot>>) -> Vec<u64> {
     let mut bytes = 0;
-    let fits = |slot: &&Slot| {
+    let fits = |slot: &Cow<'_, Slot>| {
         let fits = bytes < END_BYTES_MAX;
         bytes += slot.bytes();
         fits
@@ -32,8 +37,39 @@ pub(super) fn one_step<'a>(slots: impl Iterator<Item = &'a Slot>) -> Vec<u64> {
     slots
         .take(END_ENTRIES_MAX)
         .take_while(fits)
-        .map(Slot::seq)
+        .map(|slot| slot.seq())
         .collect()
+}
+
+fn emit_removal(scope: &mut Scope, removal: Removal) {
+    if !is_queue_fault(QueueFault::NotCounted(removal.reason)) {
+        let (node, incarnation, _) = scope.origin;
+        scope.emit(Event::Removed {
+            removal,
+            index: scope.index,
+            node,
+            incarnation,
+        });
+    }
+}
+
+/// Counts messages that a queue has lost.
+pub(super) fn count_tally(
+    scope: &mut Scope,
+    owner: &QueueOwner,
+    tally: Tally,
+    reason: RemovalReason,
+) {
+    if tally.messages() > 0 {
+        let removal = Removal {
+            receiver: reported(owner.receiver()),
+            reason,
+            messages: tally.messages() as u64,
+            qos: tally.highest_qos(),
+            at_ms: scope.now_ms,
+        };
+        emit_removal(scope, removal);
+    }
 }
 
 impl State {
@@ -45,50 +81,63 @@ impl State {
         receiver: impl FnOnce() -> Receiver,
         reason: RemovalReason,
     ) {
-        let removal = Removal::of(messages, receiver, reason, scope.now_ms);
-        if let Some(removal) = removal.filter(|_| !is_queue_fault(QueueFault::NotCounted(reason))) {
-            let (node, incarnation, _) = scope.origin;
-            scope.emit(Event::Removed {
-                removal,
-                index: scope.index,
-                node,
-                incarnation,
-            });
+        if let Some(removal) = Removal::of(messages, receiver, reason, scope.now_ms) {
+            emit_removal(scope, removal);
         }
     }
 
-    /// The receiver of an entry without a message has already sent its PUBREC.
-    fn count_slots<'a>(
-        &mut self,
-        scope: &mut Scope,
-        owner: &QueueOwner,
-        slots: impl IntoIterator<Item = &'a Slot>,
-        reason: RemovalReason,
-    ) {
-        let messages = slots
-            .into_iter()
-            .filter(|slot| slot.has_message())
-            .map(Slot::qos);
-        self.count_removed(scope, messages, || reported(owner.receiver()), reason);
-    }
-
-    /// Forgets and counts all entries of a queue whose owner was removed.
+    /// Forgets and counts all entries of a queue whose owner was removed. `next_seq` is that of its
+    /// head.
     pub(in crate::replica::apply) fn remove_queue(
         &mut self,
         scope: &mut Scope,
         owner: &QueueOwner,
-        queue: &Queue,
+        (queue, next_seq): (Queue, u64),
         reason: RemovalReason,
     ) {
+        count_tally(scope, owner, queue.tally(), reason);
+        // A connector expects its new queue to begin at 1.
+        let is_consumer = matches!(owner, QueueOwner::Session(client) if is_internal(client));
+        let takes_steps = queue.entries.len() > STEP_ENTRIES
+            && self.rules.has(since::REMOVAL_STEPS)
+            && !is_consumer;
         self.queues.forget_queue(
-            queue,
+            (queue, takes_steps.then_some(next_seq)),
             owner,
             &mut self.due,
             &mut self.dirty,
             &mut self.payloads,
         );
         self.excesses.set(owner, None, &mut self.dirty);
-        self.count_slots(scope, owner, &queue.entries, reason);
+    }
+
+    /// The head of a new session's queue. It numbers its entries above those of a removed queue.
+    pub(in crate::replica::apply) fn new_queue_head(
+        &self,
+        client: &ByteString,
+        limit: u32,
+        discard_oldest: bool,
+    ) -> QueueHead {
+        let mut head = QueueHead::new(limit, discard_oldest);
+        if !self.queues.removed.is_empty() {
+            let end_seq = (self.queues.removed).end_seq(&QueueOwner::Session(client.clone()));
+            head.next_seq = end_seq.unwrap_or(head.next_seq);
+        }
+        head
+    }
+
+    /// Whether entries that no queue needs are still being deleted.
+    pub fn has_removals(&self) -> bool {
+        !self.queues.removed.is_empty()
+    }
+
+    /// The next steps of that deletion.
+    pub fn removal_commands(&self) -> Vec<Command> {
+        let step = self.queues.removed.next_step();
+        Vec::from_iter(step.map(|(owner, through)| Command::DeleteRemoved {
+            owner: owner.clone(),
+            through,
+        }))
     }
 
     /// Removes and counts those of `seqs` that a queue has, without reading them, and returns them.
@@ -121,7 +170,7 @@ impl State {
                 .forget_assigned(owner, slot.seq(), &mut self.dirty);
         }
         self.recount_excess(owner);
-        self.count_slots(scope, owner, &slots, reason);
+        count_tally(scope, owner, slots.iter().collect(), reason);
         slots
     }
 
@@ -134,12 +183,7 @@ impl State {
         let Some(queue) = self.queue_of(owner) else {
             return;
         };
-        let may_discard = |seq: &u64| {
-            queue
-                .find(*seq)
-                .is_some_and(|index| queue.may_discard(index))
-        };
-        let allowed: Vec<u64> = seqs.iter().copied().filter(may_discard).collect();
+        let allowed = queue.discardable_among(seqs);
         self.remove_entries(scope, owner, &allowed, RemovalReason::Purged);
     }
 
@@ -180,9 +224,7 @@ impl State {
         let Some(queue) = queue_mut(&mut self.sessions, &mut self.groups, owner) else {
             return;
         };
-        let slots = seqs
-            .iter()
-            .filter_map(|seq| queue.entries.get(queue.find(*seq)?));
+        let slots = seqs.iter().filter_map(|seq| queue.entries.by_seq(*seq));
         let messages: BTreeMap<u64, QoS> = slots
             .filter(|slot| slot.has_message())
             .map(|slot| (slot.seq(), slot.qos()))
@@ -259,13 +301,13 @@ impl State {
             return;
         };
         // Before cluster version 8, older replicas number each queue from 1.
-        if self.waits.seconds.is_some() {
+        if self.waits.seconds.is_some() || self.rules.has(since::REMOVAL_STEPS) {
             self.groups.raise_first_seq(next_seq, &mut self.dirty);
         }
         self.remove_queue(
             scope,
             &QueueOwner::Group(id.clone()),
-            &group.queue,
+            (group.queue, next_seq),
             RemovalReason::GroupEnded,
         );
         scope.emit_group_removed(id.clone());

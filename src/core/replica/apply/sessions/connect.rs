@@ -12,7 +12,6 @@ use crate::replica::due::DueKey;
 use crate::replica::event::{ConnectOutcome, Event, Outcome};
 use crate::replica::ids::ConnectionRef;
 use crate::replica::presence::Status;
-use crate::replica::queues::QueueHead;
 use crate::replica::sessions::{Ending, StoredSession, WillAction};
 use crate::replica::state::State;
 use crate::signal::removal::RemovalReason;
@@ -169,7 +168,8 @@ impl State {
 
     fn create(&mut self, command: &ConnectCommand, window: u16) -> Vec<PacketId> {
         let limit = fault_injection::queue_limit(&command.facts.client_id, command.queue_limit);
-        let queue_head = QueueHead::new(limit, command.discard_oldest);
+        let queue_head =
+            self.new_queue_head(&command.facts.client_id, limit, command.discard_oldest);
         let mut session = StoredSession {
             connection: Some(command.connection),
             lifecycle: command.lifecycle,

@@ -243,17 +243,18 @@ impl State {
     /// Removes a session with its subscriptions and queue, and publishes a pending Will
     /// [MQTT-3.1.2-8].
     fn discard_session(&mut self, scope: &mut Scope, client: &ByteString, reason: RemovalReason) {
-        let Some(session) = self.sessions.remove(client, &mut self.due, &mut self.dirty) else {
+        let Some(mut session) = self.sessions.remove(client, &mut self.due, &mut self.dirty) else {
             return;
         };
         debug_assert!(
             session.connection.is_none(),
             "a connection ends before its session"
         );
+        let queue = std::mem::take(&mut session.queue).into_queue();
         self.remove_queue(
             scope,
             &QueueOwner::Session(client.clone()),
-            &session.queue,
+            (queue, session.queue_head.next_seq),
             reason,
         );
         for subscription in session.shared_subscriptions() {
