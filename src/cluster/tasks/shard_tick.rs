@@ -165,6 +165,7 @@ fn next_removals(
     let now_ms = shard.clock.measured_ms().unwrap_or(0);
     let max = EXPIRE_LIMIT as usize;
     commands.extend(shard.state.read().forget_unused_copies(now_ms, max));
+    commands.extend(shard.state.read().removal_commands());
     commands
 }
 

@@ -9,7 +9,7 @@ use super::State;
 use crate::fault_injection::{QueueFault, is_queue_fault};
 use crate::replica::command::Command;
 use crate::replica::queues::{
-    Arrival, Bounds, Excess, GraceClock, GracePeriod, Held, Queue, QueueHead, Slot,
+    Arrival, Bounds, Excess, GraceClock, GracePeriod, Held, Queue, QueueHead,
 };
 use crate::replica::records::QueueOwner;
 use crate::replica::since;
@@ -227,7 +227,7 @@ impl State {
     /// Like `is_full`, for any queue.
     pub fn is_queue_full(&self, owner: &QueueOwner) -> bool {
         let last = self.queue_of(owner).and_then(|queue| queue.entries.back());
-        let bytes = usize::try_from(last.map_or(0, Slot::bytes)).unwrap_or(usize::MAX);
+        let bytes = usize::try_from(last.map_or(0, |it| it.bytes())).unwrap_or(usize::MAX);
         let bounds = self.with_excess(self.queues.bounds(), false);
         let bounds = match owner {
             QueueOwner::Session(client) => self.sessions.bounds_for(client, bounds),
