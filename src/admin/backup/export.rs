@@ -110,7 +110,7 @@ fn write_all(writer: &mut Writer, items: &mut Vec<Item>) -> std::io::Result<()> 
 
 /// Routes an outbox event to the queues that have not got it yet, as the outbox consumers would.
 fn add_in_transit(node: &ServerContext, in_transit: InTransit<'_>, exporter: &mut Exporter<'_>) {
-    let is_due = |key: &str| in_transit.is_due_in(node.shard_of(key));
+    let is_due = |key: &str| in_transit.is_due_for(node.shard_of(key), key);
     match in_transit.event {
         OutboxEvent::Returned { group, message } => {
             if is_due(&group.full()) {
@@ -160,7 +160,7 @@ fn add_in_transit(node: &ServerContext, in_transit: InTransit<'_>, exporter: &mu
         OutboxEvent::Publish { message, .. } => {
             if message.retain
                 && matches!(message.origin, Origin::Client(_))
-                && is_due(&message.topic)
+                && in_transit.is_due_in(node.shard_of(&message.topic))
             {
                 exporter.add_to_retain(message);
             }

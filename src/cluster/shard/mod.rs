@@ -305,6 +305,7 @@ impl Shard {
             .store(state.outbox_bytes(), Ordering::Relaxed);
         *self.footprint.lock() = state.footprint();
         self.retained.copy(state);
+        self.submitter.set_version(state.configured().0);
     }
 
     /// Sets this shard's gauges and reports failed commands.

@@ -31,23 +31,50 @@ impl ShardId {
 
     /// The shard that owns a shared subscription's queue.
     pub fn of_group(group: &GroupId, shards: u16) -> Self {
-        Self::of_bytes(
-            "$share/"
-                .bytes()
-                .chain(group.share.bytes())
-                .chain(*b"/")
-                .chain(group.filter.bytes()),
-            shards,
-        )
+        Self::of_bytes(name_of_group(group), shards)
     }
 
     fn of_bytes(key: impl Iterator<Item = u8>, shards: u16) -> Self {
-        let hash = key.fold(0xcbf2_9ce4_8422_2325_u64, |h, b| {
-            (h ^ u64::from(b)).wrapping_mul(0x0100_0000_01b3)
-        });
-        let mixed = hash ^ (hash >> 32);
-        Self(u16::try_from(mixed % u64::from(shards.max(1))).unwrap_or(0))
+        Self(u16::try_from(hash(key) % u64::from(shards.max(1))).unwrap_or(0))
     }
+}
+
+/// Selects the part of a broadcast that has a receiver (see `broadcast`). It is part of the data
+/// format: the high bits of the hash of `ShardId::of`, after a multiplication.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct PartKey(pub u16);
+
+impl PartKey {
+    pub(crate) const MAX: Self = Self(u16::MAX);
+
+    /// The key of a client id or a full shared subscription.
+    pub fn of(name: &str) -> Self {
+        Self::of_bytes(name.bytes())
+    }
+
+    pub(crate) fn of_group(group: &GroupId) -> Self {
+        Self::of_bytes(name_of_group(group))
+    }
+
+    fn of_bytes(name: impl Iterator<Item = u8>) -> Self {
+        let [high, low, ..] = hash(name).wrapping_mul(0x9e37_79b9_7f4a_7c15).to_be_bytes();
+        Self(u16::from_be_bytes([high, low]))
+    }
+}
+
+fn name_of_group(group: &GroupId) -> impl Iterator<Item = u8> {
+    "$share/"
+        .bytes()
+        .chain(group.share.bytes())
+        .chain(*b"/")
+        .chain(group.filter.bytes())
+}
+
+fn hash(key: impl Iterator<Item = u8>) -> u64 {
+    let hash = key.fold(0xcbf2_9ce4_8422_2325_u64, |h, b| {
+        (h ^ u64::from(b)).wrapping_mul(0x0100_0000_01b3)
+    });
+    hash ^ (hash >> 32)
 }
 
 /// The lowest bits of a connection number hold the index of its arbiter.

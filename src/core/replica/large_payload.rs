@@ -62,21 +62,28 @@ pub fn cut(mut command: Command) -> Cut {
             body,
         };
     }
-    let messages = messages_mut(&mut command);
-    let Some(body) = payload_to_upload(&messages) else {
-        return Cut::Small(command);
-    };
+    match payload_to_upload(&messages_mut(&mut command)) {
+        Some(body) => Cut::Large {
+            command: cut_payload(command, &body),
+            body,
+        },
+        None => Cut::Small(command),
+    }
+}
+
+/// The `Whole` for a command whose messages get this payload from the upload.
+pub(super) fn cut_payload(mut command: Command, payload: &Bytes) -> Command {
     let mut cut = Vec::new();
     for (at, message) in (0_u32..)
-        .zip(messages)
-        .filter(|(_, message)| place(&message.payload) == place(&body))
+        .zip(messages_mut(&mut command))
+        .filter(|(_, message)| place(&message.payload) == place(payload))
     {
         *message = with_payload(message, Bytes::new());
         cut.push(at);
     }
-    Cut::Large {
-        command: whole(command, cut),
-        body,
+    Command::Whole {
+        command: Box::new(command),
+        cut,
     }
 }
 

@@ -12,6 +12,7 @@
 pub mod access;
 mod apply;
 pub mod backup;
+pub mod broadcast;
 pub mod channel;
 pub mod command;
 mod due;

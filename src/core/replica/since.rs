@@ -48,6 +48,8 @@ pub const UNLIMITED_QUEUES: u16 = 12;
 pub(crate) const UNAWAITED_IDS: u16 = 12;
 /// `Command::DeleteRemoved`: a long queue is deleted in steps.
 pub(crate) const REMOVAL_STEPS: u16 = 12;
+/// `CommandOption::TakePart` and `CommandOption::KeepUpload`.
+pub(crate) const BROADCAST_PARTS: u16 = 12;
 /// `Command::ReviewBacklog`: a shared subscription that holds messages waits however its last
 /// member has left.
 pub(crate) const BACKLOG_WAITS: u16 = 12;

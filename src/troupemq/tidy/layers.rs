@@ -32,7 +32,7 @@ const REPLICA: &[&str] = &[
     "channel access",
     "command event format",
     "large_payload",
-    "time",
+    "broadcast time",
     "state",
     "backup format/backup_item format/routing_time",
     "apply",

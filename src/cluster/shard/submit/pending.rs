@@ -9,6 +9,9 @@
 //! commands are not blocked. A publisher's messages keep their order [MQTT-4.6.0-6]: its later ones
 //! wait behind the payload, and the payload's command waits until all earlier commands are sent.
 //!
+//! Broadcasts wait there too, and only about one part's worth of their targets is in flight. Their
+//! publishers take turns, except while the parts of one share an upload.
+//!
 //! Consumers' acknowledgements go ahead of all unsent commands. A consumer's window advances only
 //! when they are applied, so behind a backlog of publishes it would get less the more is published.
 //! An acknowledgement that nothing waits for is held for the next batch, to save an entry.
@@ -24,6 +27,7 @@ use tokio::sync::oneshot;
 use crate::error::SubmitError;
 use crate::mqtt::ReasonCode;
 use crate::raft::estimate::{BYTES_MAX, COMMANDS_MAX, command_bytes};
+use crate::replica::broadcast::PART_TARGETS;
 use crate::replica::command::PartCommand;
 use crate::replica::event::{Answer, Outcome};
 use crate::replica::large_payload::{Cut, PART_BYTES};
@@ -46,6 +50,11 @@ pub(crate) const WINDOW_BATCHES: usize = 64;
 pub(crate) const WINDOW_LARGE_BATCHES: usize = 4;
 /// A waiter fails after this long without an outcome or progress.
 pub(crate) const GIVE_UP_MS: u64 = 10_000;
+/// A message with this many targets is a broadcast.
+const BROADCAST_TARGETS_MIN: usize = 128;
+
+/// The name under which the broker's own messages keep their order. No client has it.
+static BROKER: ByteString = ByteString::from_static("");
 
 /// The queue of one shard.
 pub(crate) struct Pending {
@@ -90,10 +99,12 @@ struct Sent {
     barriers: Vec<oneshot::Sender<()>>,
     bytes: usize,
     bulk_bytes: usize,
+    /// The targets of its broadcasts.
+    targets: usize,
     submitted_ms: u64,
 }
 
-struct Unsent {
+pub(super) struct Unsent {
     /// The commands of a `run` before its last.
     earlier: Vec<Command>,
     command: Command,
@@ -103,6 +114,22 @@ struct Unsent {
 }
 
 impl Unsent {
+    /// A command, and its large payload or else no bytes.
+    pub(super) fn new(command: Cut, waiter: Option<Waiter>, submitted_ms: u64) -> (Self, Bytes) {
+        let (command, body) = match command {
+            Cut::Small(command) => (command, Bytes::new()),
+            Cut::Large { command, body } => (command, body),
+        };
+        let unsent = Self {
+            earlier: Vec::new(),
+            bytes: command_bytes(&command),
+            command,
+            waiter,
+            submitted_ms,
+        };
+        (unsent, body)
+    }
+
     fn len(&self) -> usize {
         self.earlier.len() + 1
     }
@@ -116,7 +143,7 @@ impl Unsent {
     }
 }
 
-/// A command that waits until its large payload, or an earlier one, is sent.
+/// A command that waits until its large payload, or an earlier payload or broadcast, is sent.
 struct Bulk {
     last: Unsent,
     publisher: Option<ByteString>,
@@ -124,10 +151,20 @@ struct Bulk {
     body: Bytes,
     /// How much of `body` is in batches.
     sent: usize,
+    /// The replicas have some of its payload.
     begun: bool,
+    /// 0 unless it is a broadcast, or a part of one.
+    targets: usize,
 }
 
 impl Bulk {
+    /// Whether it can go into a batch while broadcasts with this many targets are in flight.
+    fn is_due(&self, targets: usize) -> bool {
+        !self.body.is_empty()
+            || targets.min(self.targets) == 0
+            || targets + self.targets <= PART_TARGETS
+    }
+
     /// The next part. It is copied, so that retained log entries do not keep the whole payload
     /// alive.
     fn next_part(&mut self) -> Option<PartCommand> {
@@ -196,12 +233,14 @@ impl Pending {
             .filter(|at_ms| *at_ms < u64::MAX)
     }
 
+    pub(super) fn has_bulk(&self) -> bool {
+        !self.bulk.is_empty()
+    }
+
     /// When the first and the last command in `bulk` were submitted.
     pub(super) fn bulk_span_ms(&self) -> Option<(u64, u64)> {
-        Some((
-            self.bulk.front()?.last.submitted_ms,
-            self.bulk.back()?.last.submitted_ms,
-        ))
+        let times = || self.bulk.iter().map(|bulk| bulk.last.submitted_ms);
+        times().min().zip(times().max())
     }
 
     /// When a command was last completed, or the queue was empty.
@@ -220,21 +259,20 @@ impl Pending {
         waiter: Option<Waiter>,
         now_ms: u64,
     ) -> Result<(), SubmitError> {
-        let (command, body) = match command {
-            Cut::Small(command) => (command, Bytes::new()),
-            Cut::Large { command, body } => (command, body),
-        };
-        let bytes = command_bytes(&command);
-        self.enqueue(
-            Unsent {
-                earlier: Vec::new(),
-                command,
-                waiter,
-                bytes,
-                submitted_ms: now_ms,
-            },
-            body,
-        )
+        let (unsent, body) = Unsent::new(command, waiter, now_ms);
+        self.enqueue(unsent, body)
+    }
+
+    /// Like `push`, for the parts of a broadcast. It adds all or none.
+    pub(super) fn push_parts(&mut self, parts: Vec<(Unsent, Bytes)>) -> Result<(), SubmitError> {
+        if let Some((first, body)) = parts.first() {
+            self.check_admission(first, !body.is_empty())?;
+        }
+        for (part, body) in parts {
+            let targets = part.command.target_count().max(1);
+            self.add(part, body, targets);
+        }
+        Ok(())
     }
 
     /// Like `push`, for a run that is not empty.
@@ -382,26 +420,43 @@ impl Pending {
                 .inspect(|sequence| sequence.mark_broken());
             return Err(error);
         }
+        let targets = usize::from(is_broadcast(&unsent.command)) * unsent.command.target_count();
+        self.add(unsent, body, targets);
+        Ok(())
+    }
+
+    /// The publisher of the commands in `bulk` that this one must follow.
+    fn follows_in_bulk<'a>(&self, command: &'a Command) -> Option<&'a ByteString> {
+        let is_in_bulk = |name: &&ByteString| self.bulk_publishers.contains_key(*name);
+        if let Some(publisher) = publisher(command) {
+            return Some(publisher).filter(is_in_bulk);
+        }
+        // The Will of a client must not overtake its broadcast.
+        let client = ending_client(command).filter(is_in_bulk)?;
+        let is_own = |bulk: &Bulk| bulk.targets > 0 && bulk.publisher.as_ref() == Some(client);
+        self.bulk.iter().any(is_own).then_some(client)
+    }
+
+    fn add(&mut self, unsent: Unsent, body: Bytes, targets: usize) {
         if self.is_empty() {
             self.progress_ms = unsent.submitted_ms;
         }
-        let is_behind_bulk = !self.bulk.is_empty()
-            && publisher(&unsent.command)
-                .is_some_and(|publisher| self.bulk_publishers.contains_key(publisher));
+        let followed = (self.has_bulk())
+            .then(|| self.follows_in_bulk(&unsent.command).cloned())
+            .flatten();
         self.commands += unsent.len();
         self.bytes += unsent.bytes;
         self.held_until_ms = None;
         if is_acknowledgement(&unsent.command) {
             self.unsent.insert(self.ahead, unsent);
             self.ahead += 1;
-            return Ok(());
+            return;
         }
-        if body.is_empty() && !is_behind_bulk {
-            self.unsent.push_back(unsent);
-            return Ok(());
+        if body.is_empty() && targets == 0 && followed.is_none() {
+            return self.unsent.push_back(unsent);
         }
         self.bulk_bytes += body.len();
-        let publisher = publisher(&unsent.command).cloned();
+        let publisher = followed.or_else(|| publisher(&unsent.command).cloned());
         if let Some(publisher) = &publisher {
             *self.bulk_publishers.entry(publisher.clone()).or_default() += 1;
         }
@@ -411,14 +466,18 @@ impl Pending {
             body,
             sent: 0,
             begun: false,
+            targets,
         });
-        Ok(())
+    }
+
+    fn targets_in_flight(&self) -> usize {
+        self.sent.iter().map(|sent| sent.targets).sum()
     }
 
     /// Whether a batch can be sent now, without waiting for an outcome.
     pub(crate) fn has_next(&self) -> bool {
-        let has_due =
-            !self.bulk.is_empty() || (!self.unsent.is_empty() && self.held_until_ms.is_none());
+        let has_due = (!self.unsent.is_empty() && self.held_until_ms.is_none())
+            || (self.bulk.front()).is_some_and(|bulk| bulk.is_due(self.targets_in_flight()));
         self.resend < self.sent.len() || (has_due && self.has_capacity())
     }
 
@@ -481,6 +540,8 @@ impl Pending {
             next.join(&mut commands, &mut waiters);
         }
         let mut bulk_bytes = 0;
+        let mut targets = 0;
+        let mut last_broadcaster = None;
         let mut is_first = true;
         while std::mem::take(&mut is_first) || (commands.len() < COMMANDS_MAX && bytes <= BYTES_MAX)
         {
@@ -498,16 +559,28 @@ impl Pending {
                 continue;
             }
             let oldest = self.unsent.get(self.ahead);
+            let in_flight = self.targets_in_flight() + targets;
             let Some(done) = self.bulk.pop_front_if(|bulk| {
                 oldest.is_none_or(|oldest| oldest.submitted_ms > bulk.last.submitted_ms)
+                    && bulk.is_due(in_flight)
             }) else {
                 break;
             };
             self.forget_publisher(done.publisher.as_ref());
+            if let Some(next) = self.bulk.front_mut() {
+                next.begun |= done.last.command.keeps_upload();
+            }
+            if done.targets > 0 {
+                targets += done.targets;
+                last_broadcaster = Some(done.publisher);
+            }
             bytes += done.last.bytes;
             // Time spent behind earlier payloads does not count while the queue made progress.
             submitted_ms = submitted_ms.min(done.last.submitted_ms.max(self.progress_ms));
             done.last.join(&mut commands, &mut waiters);
+        }
+        if let Some(publisher) = last_broadcaster {
+            self.end_turn(publisher.as_ref());
         }
         let first_seq = self.next_seq;
         self.next_seq += commands.len() as u64;
@@ -528,7 +601,20 @@ impl Pending {
             barriers: Vec::new(),
             bytes,
             bulk_bytes,
+            targets,
             submitted_ms,
+        }
+    }
+
+    /// Moves a publisher's commands in `bulk` behind those of the others.
+    fn end_turn(&mut self, publisher: Option<&ByteString>) {
+        let is_own = |bulk: &Bulk| bulk.publisher.as_ref() == publisher;
+        if (self.bulk.front()).is_some_and(|next| is_own(next) && !next.begun)
+            && !self.bulk.iter().all(is_own)
+        {
+            let (mut own, others): (VecDeque<_>, _) = self.bulk.drain(..).partition(is_own);
+            self.bulk = others;
+            self.bulk.append(&mut own);
         }
     }
 
@@ -749,6 +835,7 @@ impl Pending {
                             body: Bytes::new(),
                             sent: 0,
                             begun: false,
+                            targets: 0,
                         });
                     }
                 }
@@ -842,13 +929,36 @@ fn may_be_of(command: &Command, client: &str) -> bool {
 /// The publisher whose message order a command must keep.
 fn publisher(command: &Command) -> Option<&ByteString> {
     match command {
-        Command::Enqueue { message, .. } | Command::Retain { message } => message.publisher(),
+        Command::Enqueue { message, .. } => message.publisher().or(Some(&BROKER)),
+        Command::Retain { message } => message.publisher(),
         Command::Receive { client, .. } => Some(client),
         Command::Whole { command, .. } => publisher(command),
+        Command::With { command: part, .. } if command.keeps_upload() => publisher(part),
         _ => command.adds_to_channel(),
+    }
+}
+
+fn ending_client(command: &Command) -> Option<&ByteString> {
+    match command {
+        Command::Disconnect { client, .. } => Some(client),
+        Command::Unheard(command) => ending_client(command),
+        _ => None,
+    }
+}
+
+/// A `Take` is not paced as one, because its consumer has only one in flight.
+pub(super) fn is_broadcast(command: &Command) -> bool {
+    match command {
+        Command::Enqueue { targets, .. } => targets.len() >= BROADCAST_TARGETS_MIN,
+        Command::Whole { command, .. } => is_broadcast(command),
+        _ => false,
     }
 }
 
 #[cfg(test)]
 #[path = "pending_test.rs"]
 pub(super) mod pending_test;
+
+#[cfg(test)]
+#[path = "broadcast_test.rs"]
+mod broadcast_test;

@@ -10,6 +10,7 @@ use crate::raft::estimate::{BYTES_MAX, COMMANDS_MAX, command_bytes};
 use crate::replica::Command;
 use crate::replica::large_payload::INLINE_BYTES_MAX;
 
+use super::pending::is_broadcast;
 use super::waiter::retains_qos0;
 
 pub(super) const RUN_COMMANDS_MAX: usize = COMMANDS_MAX / 8;
@@ -42,7 +43,7 @@ impl RunCommand {
     pub fn new(command: Command) -> Result<Self, Command> {
         let bytes = command_bytes(&command);
         let stores_message = matches!(command, Command::Enqueue { .. } | Command::Retain { .. });
-        if stores_message && bytes <= RUN_BYTES_MAX {
+        if stores_message && bytes <= RUN_BYTES_MAX && !is_broadcast(&command) {
             Ok(Self { command, bytes })
         } else {
             Err(command)

@@ -2,7 +2,7 @@
 //! changes, or progress stalls.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 use std::time::Duration;
 
 use futures_util::future::OptionFuture;
@@ -16,6 +16,7 @@ use crate::group::LeaderView;
 use crate::mqtt::ReasonCode;
 use crate::protocol::peer_message::PeerMessage;
 use crate::raft::estimate::{COMMAND_BYTES_MAX, command_bytes};
+use crate::replica::broadcast;
 use crate::replica::event::{Answer, Outcome};
 use crate::replica::large_payload::{self, Cut};
 use crate::replica::{Command, ConnectionRef, Incarnation, NodeId, ShardId};
@@ -23,7 +24,7 @@ use crate::telemetry::RateLimited;
 use crate::transport::Transport;
 
 use super::notify::Notifier;
-use super::pending::{ClientCommands, Pending};
+use super::pending::{ClientCommands, Pending, Unsent};
 use super::resend::ResendTimer;
 use super::run::CommandRun;
 use super::waiter::{Completed, Replies, RunResult, Waiter, send_replies};
@@ -35,6 +36,11 @@ const LEADERLESS_MS: u64 = 5_000;
 const TICK_MS: u64 = 100;
 const RETRY: Duration = Duration::from_millis(10);
 
+const TOO_LARGE_OUTCOME: Completed = Completed {
+    outcome: Outcome::Refused(ReasonCode::QuotaExceeded),
+    index: 0,
+};
+
 static TOO_LARGE: RateLimited = RateLimited::new(Duration::from_secs(10));
 
 /// Submits this node's commands to one shard.
@@ -44,6 +50,8 @@ pub struct Submitter {
     pending: Mutex<Pending>,
     notifier: Arc<Notifier>,
     closed: AtomicBool,
+    /// The cluster version of the shard's rules, as far as the local replica knows.
+    version: AtomicU16,
     pub(crate) failures: FailureCounts,
 }
 
@@ -55,6 +63,7 @@ impl Submitter {
             pending: Mutex::new(Pending::new(node, incarnation)),
             notifier: Arc::default(),
             closed: AtomicBool::new(false),
+            version: AtomicU16::new(0),
             failures: FailureCounts::default(),
         }
     }
@@ -65,8 +74,16 @@ impl Submitter {
         self
     }
 
-    /// When the first and the last command that waits for a large payload were submitted. Later
-    /// commands can overtake these.
+    pub(crate) fn set_version(&self, version: u16) {
+        self.version.store(version, Ordering::Relaxed);
+    }
+
+    /// Whether a command waits for a large payload or a broadcast. Later commands can overtake it.
+    pub fn has_bulk(&self) -> bool {
+        self.pending.lock().has_bulk()
+    }
+
+    /// When the first and the last such command were submitted. It visits all of them.
     pub fn bulk_span_ms(&self) -> Option<(u64, u64)> {
         self.pending.lock().bulk_span_ms()
     }
@@ -79,9 +96,12 @@ impl Submitter {
         leader: &LeaderView,
         sequence: Option<&Arc<PublishSequence>>,
     ) -> Result<oneshot::Receiver<Result<Completed, SubmitError>>, SubmitError> {
-        let submitted = self.enqueue(command, leader, |answer| {
-            Waiter::new(answer, sequence.map(Arc::clone))
-        });
+        let submitted = match broadcast::split(command, self.version.load(Ordering::Relaxed)) {
+            Ok(parts) => self.enqueue_parts(parts, leader, sequence),
+            Err(command) => self.enqueue(command, leader, |answer| {
+                Waiter::new(answer, sequence.map(Arc::clone))
+            }),
+        };
         if let (Err(_), Some(sequence)) = (&submitted, sequence) {
             sequence.mark_broken();
         }
@@ -147,10 +167,7 @@ impl Submitter {
         let is_end = command.is_end();
         let command = large_payload::cut(command);
         if self.is_too_large(&command) {
-            let _ = answer.send(Ok(Completed {
-                outcome: Outcome::Refused(ReasonCode::QuotaExceeded),
-                index: 0,
-            }));
+            let _ = answer.send(Ok(TOO_LARGE_OUTCOME));
             return Ok(waiting);
         }
         let (Cut::Small(last) | Cut::Large { command: last, .. }) = &command;
@@ -158,6 +175,30 @@ impl Submitter {
         self.check_available(leader, is_end || waiter.never_gives_up)
             .map_err(|error| self.failures.count(error, 1))?;
         self.push(command, Some(waiter), 0)?;
+        Ok(waiting)
+    }
+
+    /// Like `enqueue`, for the parts of a broadcast.
+    fn enqueue_parts(
+        &self,
+        parts: Vec<Cut>,
+        leader: &LeaderView,
+        sequence: Option<&Arc<PublishSequence>>,
+    ) -> Result<oneshot::Receiver<Result<Completed, SubmitError>>, SubmitError> {
+        let (answer, waiting) = oneshot::channel();
+        if parts.iter().any(|part| self.is_too_large(part)) {
+            let _ = answer.send(Ok(TOO_LARGE_OUTCOME));
+            return Ok(waiting);
+        }
+        let waiters = Waiter::of_parts(answer, parts.len(), sequence);
+        let now_ms = monotonic_ms();
+        let parts = (parts.into_iter().zip(waiters))
+            .map(|(part, waiter)| Unsent::new(part, Some(waiter), now_ms))
+            .collect();
+        self.check_available(leader, false)
+            .and_then(|()| self.pending.lock().push_parts(parts))
+            .map_err(|error| self.failures.count(error, 1))?;
+        self.notifier.wake_deferred();
         Ok(waiting)
     }
 

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use crate::error::SubmitError;
@@ -43,6 +44,34 @@ enum Answer {
         earlier: usize,
         refusals: Refusals,
     },
+    /// The waiter belongs to one part of a broadcast.
+    Part(Arc<Mutex<Parts>>),
+}
+
+/// The caller of a broadcast. It gets the first failure, or an outcome once all parts have one.
+struct Parts {
+    sender: Option<oneshot::Sender<Result<Completed, SubmitError>>>,
+    left: usize,
+    /// The first outcome that is not `Done`.
+    outcome: Outcome,
+}
+
+impl Parts {
+    fn add(&mut self, mut result: Result<Completed, SubmitError>) {
+        self.left -= 1;
+        if let Ok(Completed { outcome, .. }) = &mut result {
+            if self.outcome == Outcome::Done {
+                self.outcome = outcome.clone();
+            }
+            if self.left > 0 {
+                return;
+            }
+            *outcome = self.outcome.clone();
+        }
+        if let Some(sender) = self.sender.take() {
+            _ = sender.send(result);
+        }
+    }
 }
 
 impl Waiter {
@@ -76,6 +105,25 @@ impl Waiter {
         }
     }
 
+    /// One waiter for each of `count` parts.
+    pub(super) fn of_parts(
+        sender: oneshot::Sender<Result<Completed, SubmitError>>,
+        count: usize,
+        sequence: Option<&Arc<PublishSequence>>,
+    ) -> impl Iterator<Item = Self> {
+        let parts = Arc::new(Mutex::new(Parts {
+            sender: Some(sender),
+            left: count,
+            outcome: Outcome::Done,
+        }));
+        std::iter::repeat_n(parts, count).map(move |parts| Self {
+            answer: Answer::Part(parts),
+            sequence: sequence.cloned(),
+            is_volatile: false,
+            never_gives_up: false,
+        })
+    }
+
     /// Accepts an outcome that a crash of this node would undo.
     #[must_use]
     pub(crate) fn of_volatile(self) -> Self {
@@ -100,7 +148,7 @@ impl Waiter {
     /// The number of commands that this waiter waits for.
     pub(super) fn commands(&self) -> usize {
         match self.answer {
-            Answer::One(_) => 1,
+            Answer::One(_) | Answer::Part(_) => 1,
             Answer::Run { earlier, .. } => earlier + 1,
         }
     }
@@ -155,6 +203,7 @@ pub(crate) fn send_replies(replies: Replies) {
     for (waiter, result) in replies {
         match waiter.answer {
             Answer::One(sender) => _ = sender.send(result),
+            Answer::Part(parts) => parts.lock().add(result),
             Answer::Run {
                 sender, refusals, ..
             } => _ = sender.send(result.map(|completed| (refusals, completed.index))),

@@ -30,19 +30,22 @@ impl State {
         if matches!(command, Command::With { .. }) {
             return Outcome::Refused(ReasonCode::UnspecifiedError);
         }
-        let mut is_identified = false;
+        let (mut is_identified, mut take_part) = (false, None);
         for option in options {
             match option {
                 CommandOption::OnlyFor(identity) if self.is_replaced(identity) => {
                     return Outcome::Stale;
                 }
                 CommandOption::OnlyFor(_) => is_identified = true,
-                CommandOption::StartCursors => {}
+                CommandOption::TakePart { first, last } => take_part = Some((*first, *last)),
+                CommandOption::StartCursors | CommandOption::KeepUpload => {}
             }
         }
         scope.is_identified = is_identified;
+        scope.keeps_upload = options.contains(&CommandOption::KeepUpload);
+        scope.take_part = take_part;
         let outcome = self.apply_command(scope, command);
-        scope.is_identified = false;
+        (scope.is_identified, scope.keeps_upload, scope.take_part) = (false, false, None);
         if options.contains(&CommandOption::StartCursors) {
             self.start_cursors(command, &outcome);
         }

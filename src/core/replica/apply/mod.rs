@@ -15,6 +15,8 @@ mod upload;
 #[cfg(test)]
 mod apply_test;
 #[cfg(test)]
+mod broadcast_test;
+#[cfg(test)]
 mod identity_test;
 #[cfg(test)]
 mod large_payload_test;

@@ -2,6 +2,7 @@
 //! reports of dropped and expired messages, for which one log entry may load a bounded number of
 //! bytes.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -12,6 +13,7 @@ use crate::mqtt::{Message, QoS};
 use crate::replica::command::TakeCommand;
 use crate::replica::event::{Event, Outcome};
 use crate::replica::format::damaged::is_awaited;
+use crate::replica::ids::PartKey;
 use crate::replica::message::{marked_without_content, place, with_payload, without_content};
 use crate::replica::outbox::OutboxEvent;
 use crate::replica::presence::Stamp;
@@ -87,13 +89,28 @@ impl State {
         {
             return Outcome::Stale;
         }
+        let (first, last) = scope.take_part.unwrap_or((PartKey(0), PartKey::MAX));
+        let (to, next) = (self.partly_taken(take.source)).unwrap_or((take.to, PartKey(0)));
+        if to != take.to || first > next {
+            return Outcome::Stale;
+        }
         for (message, targets) in &take.enqueue {
-            self.enqueue(
-                scope,
-                message,
-                targets,
-                self.queues.bounds_after_outbox(message),
-            );
+            let mut targets = Cow::Borrowed(targets);
+            if first < next {
+                // A former leader has queued the message for the others.
+                targets.to_mut().retain(|it| it.part_key() >= next);
+            }
+            let bounds = self.queues.bounds_after_outbox(message);
+            self.enqueue(scope, message, &targets, bounds);
+        }
+        if let Some(after) = last.0.checked_add(1) {
+            self.partly_taken
+                .insert(take.source, (to, next.max(PartKey(after))));
+            self.dirty.mark(RecordKey::PartlyTaken(take.source));
+            return Outcome::Done;
+        }
+        if self.partly_taken.remove(&take.source).is_some() {
+            self.dirty.mark(RecordKey::PartlyTaken(take.source));
         }
         for message in &take.retain {
             self.store_retained(scope, message);

@@ -8,7 +8,7 @@ use bytestring::ByteString;
 
 use crate::mqtt::{GroupId, Message};
 use crate::replica::event::{Applied, Event};
-use crate::replica::ids::{Incarnation, NodeId};
+use crate::replica::ids::{Incarnation, NodeId, PartKey};
 use crate::replica::sessions::SubscriptionChange;
 use crate::signal::DropCause;
 use crate::signal::shortage::Shortage;
@@ -31,6 +31,10 @@ pub(super) struct Scope {
     pub shortage: Option<Shortage>,
     /// The current command carries an `Identity`, which has been checked.
     pub is_identified: bool,
+    /// The current command has `CommandOption::KeepUpload`.
+    pub keeps_upload: bool,
+    /// The keys of its `CommandOption::TakePart`.
+    pub take_part: Option<(PartKey, PartKey)>,
     /// A queue refused the current command's message.
     pub refused: bool,
     pub reported: Reported,
@@ -60,6 +64,8 @@ impl Scope {
             shortage: None,
 
             is_identified: false,
+            keeps_upload: false,
+            take_part: None,
             refused: false,
             reported: Reported::default(),
             queued: HashSet::default(),

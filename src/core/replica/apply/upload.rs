@@ -59,7 +59,12 @@ impl State {
         cut: &[u32],
     ) -> Outcome {
         let (node, incarnation, _) = scope.origin;
-        let Some(payload) = self.payloads.finish_upload(node, incarnation) else {
+        let payload = if scope.keeps_upload {
+            (self.payloads).keep_upload(node, incarnation, &mut self.dirty)
+        } else {
+            (self.payloads).finish_upload(node, incarnation, &mut self.dirty)
+        };
+        let Some(payload) = payload else {
             return Outcome::Refused(ReasonCode::UnspecifiedError);
         };
         let mut command = command.clone();

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use crate::replica::channel::ChannelKey;
-use crate::replica::ids::ShardId;
+use crate::replica::ids::{PartKey, ShardId};
 use crate::replica::outbox::OutboxEvent;
 use crate::replica::records::Position;
 use crate::replica::state::State;
@@ -57,6 +57,8 @@ struct Outbox {
     events: Vec<(Position, Arc<OutboxEvent>)>,
     /// The position of each shard.
     taken: Vec<Position>,
+    /// `State::partly_taken` of each shard.
+    partly_taken: Vec<Option<(Position, PartKey)>>,
 }
 
 /// An event that some shard has not consumed.
@@ -65,6 +67,7 @@ pub struct InTransit<'a> {
     pub event: &'a OutboxEvent,
     position: Position,
     taken: &'a [Position],
+    partly_taken: &'a [Option<(Position, PartKey)>],
 }
 
 impl InTransit<'_> {
@@ -73,6 +76,17 @@ impl InTransit<'_> {
         self.taken
             .get(usize::from(shard.0))
             .is_none_or(|taken| *taken < self.position)
+    }
+
+    /// Whether the shard has yet to queue it for a client id or a full shared subscription.
+    pub fn is_due_for(&self, shard: ShardId, name: &str) -> bool {
+        let part = self
+            .partly_taken
+            .get(usize::from(shard.0))
+            .copied()
+            .flatten();
+        self.is_due_in(shard)
+            && part.is_none_or(|(at, next)| at != self.position || PartKey::of(name) >= next)
     }
 }
 
@@ -100,6 +114,7 @@ impl Cut {
             outboxes.push(Outbox {
                 events: source.outbox_after(slowest, usize::MAX),
                 taken,
+                partly_taken: (states.iter().map(|it| it.partly_taken(source.shard))).collect(),
             });
         }
         let shards = u16::try_from(states.len()).ok()?;
@@ -174,12 +189,14 @@ impl Cut {
             event,
             position: Position::default(),
             taken: &[],
+            partly_taken: &[],
         });
         returned.chain(self.outboxes.iter().flat_map(|outbox| {
             outbox.events.iter().map(|(position, event)| InTransit {
                 event,
                 position: *position,
                 taken: &outbox.taken,
+                partly_taken: &outbox.partly_taken,
             })
         }))
     }

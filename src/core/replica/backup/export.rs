@@ -206,6 +206,8 @@ impl<'a> Exporter<'a> {
             | RecordKey::ClockSkew(_)
             | RecordKey::Rules
             | RecordKey::ChecksAllWills
+            | RecordKey::PartlyTaken(_)
+            | RecordKey::KeptUpload(_)
             | RecordKey::ExcessMax
             | RecordKey::Shortage
             | RecordKey::Excess(_)

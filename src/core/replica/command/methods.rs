@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytestring::ByteString;
 
 use super::restore::Step;
-use super::{Command, ConnectCommand};
+use super::{Command, CommandOption, ConnectCommand};
 use crate::mqtt::{Message, QoS};
 use crate::replica::access::AccessCommand;
 use crate::replica::channel::ChannelCommand;
@@ -45,7 +45,15 @@ impl Command {
     /// The cluster version that this command requires. Every member decodes it, so it must not be
     /// proposed earlier. All members know the commands of the previous release.
     pub fn since(&self) -> u16 {
-        if let Self::With { command, .. } | Self::Whole { command, .. } = self {
+        if let Self::With { options, command } = self {
+            let since = |option: &CommandOption| match option {
+                CommandOption::OnlyFor(_) | CommandOption::StartCursors => since::BASELINE,
+                CommandOption::KeepUpload | CommandOption::TakePart { .. } => {
+                    since::BROADCAST_PARTS
+                }
+            };
+            options.iter().map(since).fold(command.since(), u16::max)
+        } else if let Self::Whole { command, .. } = self {
             command.since()
         } else if let Self::Configure { version, .. } = self {
             *version

@@ -13,7 +13,7 @@ use crate::mqtt::{GroupId, Message, SubscriptionFilter, SubscriptionIds, UserPro
 use crate::replica::access::AccessCommand;
 use crate::replica::channel::ChannelCommand;
 use crate::replica::format::EncodedCommand;
-use crate::replica::ids::{ConnectionRef, Incarnation, NodeId, ShardId};
+use crate::replica::ids::{ConnectionRef, Incarnation, NodeId, PartKey, ShardId};
 use crate::replica::queues::{Held, StoredLimits};
 use crate::replica::records::{PayloadDigest, Position, QueueOwner};
 use crate::replica::retained::UnconfirmedValue;
@@ -399,7 +399,8 @@ pub enum Command {
     /// A command that is not decoded. Inside `Whole`, the upload completes it. Otherwise it is
     /// malformed, and changes nothing.
     Encoded(Box<EncodedCommand>),
-    /// Applies a command that has no message, with options. Outcome: that of `command`, or `Stale`.
+    /// Applies a command with options. Its messages must be in shard time and small, or uploaded.
+    /// Outcome: that of `command`, or `Stale`.
     With {
         options: Vec<CommandOption>,
         command: Box<Self>,
@@ -418,6 +419,12 @@ pub enum CommandOption {
     /// A `Subscribe` also stores a cursor at the start of the retained messages, for each
     /// subscription that gets them.
     StartCursors,
+    /// A `Whole` leaves the upload in place for the next one.
+    KeepUpload,
+    /// A `Take` of one event has only the targets with these keys. The position advances with the
+    /// part that has the last key. Until then, the shard stores how far the parts have come. It
+    /// skips the targets before that, and no `Take` of another range has an effect.
+    TakePart { first: PartKey, last: PartKey },
 }
 
 /// The content of `Command::Declare`.

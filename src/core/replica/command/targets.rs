@@ -4,6 +4,7 @@ use bytestring::ByteString;
 use serde::{Deserialize, Serialize};
 
 use crate::mqtt::{GroupId, QoS, SubscriptionIds};
+use crate::replica::ids::PartKey;
 use crate::signal::shortage::Shortage;
 
 /// A receiver of a queued message.
@@ -41,6 +42,15 @@ pub enum Target {
     /// A shared subscription's queue, for a message that was assigned but never sent. The queue
     /// limit does not apply.
     Returned { group: GroupId },
+}
+
+impl Target {
+    pub(crate) fn part_key(&self) -> PartKey {
+        match self {
+            Self::Session { client, .. } | Self::Member { client, .. } => PartKey::of(client),
+            Self::Group { group, .. } | Self::Returned { group } => PartKey::of_group(group),
+        }
+    }
 }
 
 /// The queues of one shard that a message was routed to.
@@ -85,6 +95,10 @@ impl Targets {
     pub fn iter(&self) -> impl Iterator<Item = &Target> {
         let dropped = self.dropped.as_ref().map_or(&[][..], |it| &it.targets);
         self.queued.iter().chain(dropped)
+    }
+
+    pub fn len(&self) -> usize {
+        self.queued.len() + self.dropped.as_ref().map_or(0, |it| it.targets.len())
     }
 
     pub fn is_empty(&self) -> bool {

@@ -149,6 +149,8 @@ pub(crate) struct PayloadStore {
     last_serial: u64,
     /// Payloads that are being uploaded, or are complete but unused. At most one per node.
     uploading: BTreeMap<NodeId, PayloadId>,
+    /// Those of them that a part of a broadcast has used, and that wait for its next part.
+    pub kept_uploads: BTreeMap<NodeId, PayloadId>,
     /// The payload that a retained message or outbox event referred to when it was last written.
     referring: HashMap<RecordKey, PayloadId, RandomState>,
     /// The payloads of the retained copies.
@@ -303,7 +305,7 @@ impl PayloadStore {
             let Some(payload) = self.by_id.get_mut(id) else {
                 return false;
             };
-            if !payload.used {
+            if !payload.used || self.uploading.get(&id.node) == Some(id) {
                 return true;
             }
             if let Content::Whole(buffer) =
@@ -433,14 +435,40 @@ impl PayloadStore {
         &mut self,
         node: NodeId,
         incarnation: Incarnation,
+        dirty: &mut DirtyRecords,
     ) -> Option<Bytes> {
         let id = self.upload_of(node, incarnation)?;
         // An upload is always in memory.
         let bytes = self.read(id, None).ok()??;
-        self.uploading.remove(&node);
-        self.by_id.get_mut(&id)?.used = true;
-        self.touched.insert(id);
+        self.end_used_upload(id, dirty);
         Some(bytes)
+    }
+
+    /// Like `finish_upload`, but the upload stays for another command.
+    pub(crate) fn keep_upload(
+        &mut self,
+        node: NodeId,
+        incarnation: Incarnation,
+        dirty: &mut DirtyRecords,
+    ) -> Option<Bytes> {
+        let id = self.upload_of(node, incarnation)?;
+        let bytes = self.read(id, None).ok()??;
+        if self.kept_uploads.insert(node, id).is_none() {
+            dirty.created(RecordKey::KeptUpload(node));
+        }
+        Some(bytes)
+    }
+
+    /// From now on, the payload stays only while records refer to it.
+    fn end_used_upload(&mut self, id: PayloadId, dirty: &mut DirtyRecords) {
+        self.uploading.remove(&id.node);
+        if self.kept_uploads.remove(&id.node).is_some() {
+            dirty.gone(RecordKey::KeptUpload(id.node));
+        }
+        if let Some(payload) = self.by_id.get_mut(&id) {
+            payload.used = true;
+            self.touched.insert(id);
+        }
     }
 
     /// Discards a node's upload if it belongs to incarnation `through` or an older one.
@@ -458,6 +486,9 @@ impl PayloadStore {
         else {
             return;
         };
+        if self.kept_uploads.contains_key(&node) {
+            return self.end_used_upload(id, dirty);
+        }
         self.uploading.remove(&node);
         self.remove(id, dirty);
     }
@@ -671,6 +702,7 @@ impl PayloadStore {
                 .get(&id)
                 .is_some_and(|payload| payload.used && payload.references == 0)
                 && !self.pinned.contains_key(&id)
+                && !self.is_uploading(id)
             {
                 self.remove(id, dirty);
             }
@@ -803,10 +835,11 @@ impl PayloadStore {
         Ok(offset)
     }
 
-    /// Treats unreferenced payloads as unfinished uploads, and returns them.
+    /// Treats unreferenced payloads as unfinished uploads, and returns them with the kept ones.
     pub(crate) fn find_uploads(&mut self) -> Vec<PayloadId> {
         let unused = self.by_id.iter().filter(|(_, payload)| !payload.used);
         self.uploading = unused.map(|(id, _)| (id.node, *id)).collect();
+        self.uploading.extend(&self.kept_uploads);
         self.uploading.values().copied().collect()
     }
 
@@ -816,14 +849,9 @@ impl PayloadStore {
         id: PayloadId,
         disk: &DiskReader,
     ) -> Result<(), ReadError> {
-        let Some(payload) = self.by_id.get(&id) else {
+        let Some(payload) = self.by_id.get_mut(&id) else {
             return Ok(());
         };
-        let Payload {
-            bytes_total,
-            part_bytes,
-            ..
-        } = *payload;
         let length = payload.content.len();
         let (bytes, _) = disk.parts(id)?;
         if bytes.len() != length {
@@ -833,7 +861,7 @@ impl PayloadStore {
             )));
         }
         // `DiskReader::parts` has reserved room for the whole payload.
-        self.begin(id, bytes_total, part_bytes, Content::Filling(bytes));
+        payload.content = Content::Filling(bytes);
         self.complete_if_full(id);
         Ok(())
     }

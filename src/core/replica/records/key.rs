@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::payload_id::{PayloadDigest, PayloadId};
 use crate::mqtt::{GroupId, SubscriptionFilter};
-use crate::replica::ids::NodeId;
+use crate::replica::ids::{NodeId, ShardId};
 use crate::signal::Receiver;
 
 /// A position in a shard's outbox. The start is (0, 0), and the first event of a log entry has
@@ -120,6 +120,10 @@ pub(crate) enum RecordKey {
     DueWill(Position),
     /// See `Command::CheckAllWills`.
     ChecksAllWills,
+    /// See `State::partly_taken`. This and the next exist since cluster version 12.
+    PartlyTaken(ShardId),
+    /// A node's upload that records may refer to (see `CommandOption::KeepUpload`).
+    KeptUpload(NodeId),
     Channel(ChannelRecord),
     Access(AccessRecord),
 }
@@ -186,6 +190,8 @@ const RETAINED_COPY: u8 = 0x32;
 const OUTBOX: u8 = 0x40;
 const DUE_WILL: u8 = 0x41;
 const CHECKS_ALL_WILLS: u8 = 0x42;
+const PARTLY_TAKEN: u8 = 0x43;
+const KEPT_UPLOAD: u8 = 0x44;
 const CHANNEL: u8 = 0x50;
 const ACCESS: u8 = 0x60;
 
@@ -328,6 +334,8 @@ impl RecordKey {
             Self::RetainedCopy(digest) => joined(RETAINED_COPY, &[&digest.0]),
             Self::Retained(topic) => joined(RETAINED, &[topic.as_ref()]),
             Self::ChecksAllWills => vec![CHECKS_ALL_WILLS],
+            Self::PartlyTaken(source) => joined(PARTLY_TAKEN, &[&source.0.to_be_bytes()]),
+            Self::KeptUpload(node) => joined(KEPT_UPLOAD, &[&node.to_be_bytes()]),
             Self::DueWill(Position { index, ordinal }) => {
                 joined(DUE_WILL, &[&index.to_be_bytes(), &ordinal.to_be_bytes()])
             }
@@ -440,6 +448,8 @@ impl RecordKey {
                 PayloadDigest::decode(rest).ok_or("the digest has the wrong size")?,
             ),
             RETAINED => Self::Retained(name(rest)?),
+            PARTLY_TAKEN => Self::PartlyTaken(ShardId(u16::from_be_bytes(number(rest)?))),
+            KEPT_UPLOAD => Self::KeptUpload(u64::from_be_bytes(number(rest)?)),
             OUTBOX | DUE_WILL => {
                 let (index, ordinal) = rest.split_first_chunk().ok_or(SHORT)?;
                 let ordinal = ordinal
@@ -572,6 +582,12 @@ fn length(name: &str) -> [u8; 4] {
 
 fn name(bytes: &[u8]) -> Result<ByteString, &'static str> {
     ByteString::try_from(bytes).map_err(|_| "a name is not valid UTF-8")
+}
+
+fn number<const N: usize>(bytes: &[u8]) -> Result<[u8; N], &'static str> {
+    bytes
+        .try_into()
+        .map_err(|_| "the number has the wrong size")
 }
 
 fn counted_name(bytes: &[u8]) -> Result<(ByteString, &[u8]), &'static str> {

@@ -50,6 +50,12 @@ impl State {
                 self.sessions.due_wills.checks_all = true;
             }
             RecordKey::Rules => self.rules.load(key, value)?,
+            RecordKey::PartlyTaken(source) => {
+                self.partly_taken.insert(source, decode(key, value)?);
+            }
+            RecordKey::KeptUpload(node) => {
+                self.payloads.kept_uploads.insert(node, decode(key, value)?);
+            }
             RecordKey::ExcessMax => self.excesses.max = Some(decode(key, value)?),
             RecordKey::Shortage => self.excesses.shortage = Some(decode(key, value)?),
             RecordKey::Excess(owner) => self.excesses.load(&owner, Excess::decode(key, value)?),

@@ -50,7 +50,7 @@ use crate::replica::channel::{ChannelTable, ChannelUpdate};
 use crate::replica::command::Command;
 use crate::replica::due::DueTimes;
 use crate::replica::format::EventReader;
-use crate::replica::ids::{Incarnation, NodeId, ShardId, limit_factor};
+use crate::replica::ids::{Incarnation, NodeId, PartKey, ShardId, limit_factor};
 use crate::replica::message::{shift, shifted};
 use crate::replica::outbox::{Outbox, OutboxEvent};
 use crate::replica::payloads::{DiskReader, PayloadStore};
@@ -86,6 +86,8 @@ pub struct State {
     pub(super) access: AccessTable,
     pub(super) retained: RetainedStore,
     pub(super) outbox: Outbox,
+    /// See `partly_taken`.
+    pub(super) partly_taken: BTreeMap<ShardId, (Position, PartKey)>,
     /// It is not part of `records` or the digest, because replicas keep different parts of it.
     pub(super) presence: PresenceLog,
     /// Payloads that are stored apart from the messages above.
@@ -168,6 +170,7 @@ impl State {
             access: AccessTable::default(),
             retained: RetainedStore::default(),
             outbox: Outbox::default(),
+            partly_taken: BTreeMap::new(),
             presence: PresenceLog::default(),
             payloads: PayloadStore::default(),
             clock_skews: BTreeMap::new(),
@@ -540,6 +543,12 @@ impl State {
     /// How far this shard has consumed the outbox of `source`, which may be this shard.
     pub fn taken(&self, source: ShardId) -> Position {
         self.head.taken.get(&source).copied().unwrap_or_default()
+    }
+
+    /// The event after `taken`, if this shard has queued it for some of its receivers, and the
+    /// lowest key of the others (see `CommandOption::TakePart`).
+    pub fn partly_taken(&self, source: ShardId) -> Option<(Position, PartKey)> {
+        self.partly_taken.get(&source).copied()
     }
 
     /// The position of the last outbox event, and of the last trimmed one.

@@ -53,6 +53,10 @@ impl State {
             let key = RecordKey::Outbox(*position);
             (key.encode(), event_value(event, self.reference_of(&key)))
         });
+        let partly_taken = (self.partly_taken.iter())
+            .map(|(source, part)| (RecordKey::PartlyTaken(*source).encode(), encode(part)));
+        let kept_uploads = (self.payloads.kept_uploads.iter())
+            .map(|(node, id)| (RecordKey::KeptUpload(*node).encode(), encode(id)));
         Box::new(
             head.chain(payloads)
                 .chain(skews)
@@ -68,6 +72,8 @@ impl State {
                 .chain(claims)
                 .chain(self.retained.copies.records())
                 .chain(outbox)
+                .chain(partly_taken)
+                .chain(kept_uploads)
                 .chain(self.sessions.due_wills.records())
                 .chain(self.channels.records(|key| self.stored_value(key)))
                 .chain(self.access.records()),
@@ -232,6 +238,8 @@ impl State {
             RecordKey::DueWill(id) => self.sessions.due_wills.get(*id).map(encode),
             RecordKey::ChecksAllWills => self.sessions.due_wills.checks_all.then(|| encode(&())),
             RecordKey::Rules => self.rules.stored(),
+            RecordKey::PartlyTaken(source) => self.partly_taken.get(source).map(encode),
+            RecordKey::KeptUpload(node) => self.payloads.kept_uploads.get(node).map(encode),
             RecordKey::ExcessMax => self.excesses.max.as_ref().map(encode),
             RecordKey::Shortage => self.excesses.shortage.as_ref().map(encode),
             RecordKey::Excess(owner) => self.excesses.get(owner).as_ref().map(Excess::encode),

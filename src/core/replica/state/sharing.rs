@@ -166,6 +166,8 @@ impl State {
                 | RecordKey::Rules
                 | RecordKey::DueWill(_)
                 | RecordKey::ChecksAllWills
+                | RecordKey::PartlyTaken(_)
+                | RecordKey::KeptUpload(_)
                 | RecordKey::ExcessMax
                 | RecordKey::Shortage
                 | RecordKey::Excess(_)

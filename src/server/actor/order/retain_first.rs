@@ -252,7 +252,7 @@ impl Retention {
         let is_in_order = matches!(self, Self::Submitted(_))
             && !cluster.has_peers()
             && (cluster.local_shards().get(usize::from(shard.0)))
-                .is_some_and(|shard| shard.submitter.bulk_span_ms().is_none());
+                .is_some_and(|shard| !shard.submitter.has_bulk());
         if is_in_order {
             SINGLE_NODE_WAIT_MAX
         } else {
