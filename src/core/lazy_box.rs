@@ -88,10 +88,6 @@ impl<T: Ord> LazyBox<BTreeSet<T>> {
         self.0.as_ref().is_some_and(|set| set.contains(value))
     }
 
-    pub(crate) fn first(&self) -> Option<&T> {
-        self.0.as_ref().and_then(|set| set.first())
-    }
-
     pub(crate) fn iter(&self) -> impl Iterator<Item = &T> {
         self.0.iter().flat_map(|set| set.iter())
     }
@@ -102,10 +98,6 @@ impl<T: Ord> LazyBox<BTreeSet<T>> {
 
     pub(crate) fn remove(&mut self, value: &T) -> bool {
         self.existing().is_some_and(|set| set.remove(value))
-    }
-
-    pub(crate) fn pop_first(&mut self) -> Option<T> {
-        self.existing().and_then(BTreeSet::pop_first)
     }
 }
 
@@ -122,7 +114,7 @@ mod tests {
     #[test]
     fn a_set_that_becomes_empty_equals_the_default() {
         let mut set = LazyBox::<BTreeSet<u16>>::default();
-        assert!(!set.remove(&1) && set.pop_first().is_none() && set.get().is_none());
+        assert!(!set.remove(&1) && set.get().is_none());
         assert!(set.insert(1) && set != LazyBox::default());
         assert!(set.remove(&1) && set.is_empty());
         assert_eq!(

@@ -93,11 +93,6 @@ impl UsageByTenant {
         self.0.get(tenant).copied().unwrap_or_default()
     }
 
-    #[inline]
-    pub(crate) fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
     /// A copy of the prefix, which shares its memory with the key if the tenant has any usage.
     pub fn name(&self, tenant: &str) -> Arc<str> {
         self.0

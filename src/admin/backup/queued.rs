@@ -20,6 +20,8 @@ const PAGE_ENTRIES: usize = 64;
 pub(super) struct Queued {
     hasher: RandomState,
     counts: HashMap<u64, u32>,
+    /// The sum of `counts`.
+    untaken: usize,
     /// The positions of the entries that have had their PUBREC.
     received: HashSet<u64>,
 }
@@ -32,7 +34,7 @@ impl Queued {
         loop {
             let (QueueRead { found, fetch, .. }, skew_ms) = job.read(shard, |state| {
                 let page = match owner {
-                    Owner::Session(client) => state.read_queue(client, after, PAGE_ENTRIES),
+                    Owner::Session(client) => state.peek_session(client, after, PAGE_ENTRIES),
                     Owner::Group(group) => state.read_group_queue(group, after, PAGE_ENTRIES),
                 };
                 (page, state.local_skew_ms())
@@ -55,12 +57,18 @@ impl Queued {
                 let stored_ms = shifted(message, skew_ms).received_at_ms;
                 let hash = queued.hasher.hash_one((queued.content(message), stored_ms));
                 *queued.counts.entry(hash).or_default() += 1;
+                queued.untaken += 1;
             }
         }
     }
 
     pub(super) fn is_empty(&self) -> bool {
         self.counts.is_empty()
+    }
+
+    /// Whether `take` has matched all messages, so that the queue lacks any further one.
+    pub(super) fn is_all_taken(&self) -> bool {
+        self.untaken == 0
     }
 
     pub(super) fn awaits_pubcomp(&self, seq: u64) -> bool {
@@ -73,13 +81,15 @@ impl Queued {
             return false;
         }
         let content = self.content(message);
-        skews.stored_times_of(message).any(|stored_ms| {
+        let is_held = skews.stored_times_of(message).any(|stored_ms| {
             self.counts
                 .get_mut(&self.hasher.hash_one((content, stored_ms)))
                 .filter(|count| **count > 0)
                 .map(|count| *count -= 1)
                 .is_some()
-        })
+        });
+        self.untaken -= usize::from(is_held);
+        is_held
     }
 
     /// The hash of a message without its time.

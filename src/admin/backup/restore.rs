@@ -4,6 +4,8 @@
 //! Every item gets a `Verdict`. It is skipped only if it has expired or the cluster has that very
 //! item, so a restore that was interrupted can be run again.
 
+mod backlogs;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::sync::Arc;
@@ -26,6 +28,7 @@ use troupemq_core::signal::ConnectionFacts;
 use troupemq_mqtt::{GroupId, Message, ReasonCode};
 use troupemq_session::kubemq;
 
+use self::backlogs::Unread;
 use super::access::AccessImport;
 use super::channels::ChannelImport;
 use super::error::BackupError;
@@ -53,6 +56,11 @@ pub(super) trait Source {
 
     /// The `Item::Shared` with this number.
     fn shared(&self, number: u64) -> Result<Shared, BackupError>;
+
+    /// Waits until there is memory to read that item.
+    fn admit(&self, _number: u64) -> impl Future<Output = Result<(), BackupError>> {
+        std::future::ready(Ok(()))
+    }
 }
 
 /// `is_repeated` means that a restore of this backup is known to have reached its end.
@@ -78,12 +86,14 @@ pub(super) async fn run(
         job,
         skews,
         source,
+        total: source.total(),
         is_repeated,
         batches: (0..job.cluster.shards())
             .map(|_| Batch::default())
             .collect(),
         sessions: BTreeMap::new(),
         queue: None,
+        unread: Unread::default(),
         channels: ChannelImport::default(),
         access: AccessImport::new(with_access),
         stores: Stores::default(),
@@ -112,6 +122,8 @@ pub(super) async fn run(
 struct Restorer<'a, S> {
     job: &'a Job,
     source: &'a S,
+    /// See `Source::total`.
+    total: u64,
     is_repeated: bool,
     /// Of each shard.
     skews: Vec<Skews>,
@@ -120,6 +132,7 @@ struct Restorer<'a, S> {
     /// By client id. A hash table would need three times its size while it grows.
     sessions: BTreeMap<Box<str>, SavedSession>,
     queue: Option<CurrentQueue>,
+    unread: Unread,
     channels: ChannelImport,
     access: AccessImport,
     stores: Stores,
@@ -146,7 +159,7 @@ struct SavedSession {
 #[derive(Default)]
 struct Batch {
     steps: Vec<Step>,
-    /// The item of each step.
+    /// The item of each step, or of each receiver of a `Step::Broadcast`.
     labels: Vec<Label>,
     bytes: usize,
     /// The queues of its shared subscriptions wait for a member.
@@ -183,18 +196,21 @@ impl<S: Source> Restorer<'_, S> {
             if self.channels.is_full() {
                 self.channels.flush(job).await?;
             }
-            let done = job.status.lock().report.total();
-            job.advance(
-                BackupPhase::Restoring,
-                done as f64 / source.total().max(1) as f64,
-            )?;
+            self.report_progress()?;
         }
+        self.restore_unread().await?;
         self.channels.flush(job).await?;
         self.access.flush(job).await?;
         for shard in 0..job.cluster.shards() {
             self.flush(ShardId(shard)).await?;
         }
         Ok(())
+    }
+
+    fn report_progress(&self) -> Result<(), BackupError> {
+        let done = self.job.status.lock().report.total();
+        let fraction = done as f64 / self.total.max(1) as f64;
+        self.job.advance(BackupPhase::Restoring, fraction)
     }
 
     async fn restore_positions(&mut self) -> Result<(), BackupError> {
@@ -259,7 +275,6 @@ impl<S: Source> Restorer<'_, S> {
         self.stores.observe(&item);
         let with_filter =
             |client: &ByteString, filter: &str| ByteString::from(format!("{client}: {filter}"));
-        // `key` selects the shard.
         let (kind, key, name, plan) = match item {
             Item::Shared(_) => return Ok(()),
             Item::Channel(channel) => return self.channels.add_channel(self.job, channel),
@@ -300,16 +315,27 @@ impl<S: Source> Restorer<'_, S> {
                     self.awaits_retained(client, filter)?,
                 )
             }
-            Item::Entry(entry) => {
-                let kind = if entry.message.is_some() {
-                    ItemKind::QueuedMessage
-                } else {
-                    ItemKind::PacketIdentifier
-                };
-                let key = entry.owner.key();
-                let name = consumer::name_of(&key).map(|name| format!("connector {name}").into());
-                (kind, key, name, self.entry(&entry)?)
+            Item::Entry(entry) => return self.restore_in_order(entry).await,
+            Item::Linked {
+                client,
+                seq,
+                was_sent,
+                number,
+                options,
+            } => {
+                let entry = self.backlog_entry(number)?.for_session(client, options);
+                return (self.restore_in_order(EntryItem {
+                    seq,
+                    was_sent,
+                    ..entry
+                }))
+                .await;
             }
+            Item::Cursors {
+                client,
+                cursors,
+                messages,
+            } => return self.restore_cursors(client, cursors, messages).await,
             Item::Retained(held) => {
                 let message = self.complete(&held)?;
                 (
@@ -321,10 +347,36 @@ impl<S: Source> Restorer<'_, S> {
             }
             Item::Will(will) => (ItemKind::Will, will.client.clone(), None, self.will(will)?),
         };
+        self.carry_out(plan, kind, key, name).await
+    }
+
+    async fn restore_entry(&mut self, entry: &EntryItem) -> Result<(), BackupError> {
+        let kind = if entry.message.is_some() {
+            ItemKind::QueuedMessage
+        } else {
+            ItemKind::PacketIdentifier
+        };
+        let key = entry.owner.key();
+        let name = consumer::name_of(&key).map(|name| format!("connector {name}").into());
+        if let Some(number) = entry.message.as_ref().and_then(|held| held.shared) {
+            self.source.admit(number).await?;
+        }
+        let plan = self.entry(entry)?;
+        self.carry_out(plan, kind, key, name).await
+    }
+
+    /// `key` selects the shard, and is the name in the report unless there is another.
+    async fn carry_out(
+        &mut self,
+        plan: Plan,
+        kind: ItemKind,
+        key: ByteString,
+        name: Option<ByteString>,
+    ) -> Result<(), BackupError> {
         let shard = self.job.node.shard_of(&key);
         let name = name.unwrap_or(key);
         match plan {
-            Plan::Apply(step) => self.add(shard, step, Label { kind, name }).await?,
+            Plan::Apply(step) => self.add(shard, step, vec![Label { kind, name }]).await?,
             Plan::Decided(verdict) => self.job.record(kind, &name, verdict),
         }
         Ok(())
@@ -433,16 +485,27 @@ impl<S: Source> Restorer<'_, S> {
         client: &str,
         plan: impl FnOnce(&State, &StoredSession) -> Plan,
     ) -> Result<Plan, BackupError> {
+        Ok(self
+            .with_session(client, plan)?
+            .unwrap_or_else(Plan::Decided))
+    }
+
+    /// Reads the client's persistent session, or returns the verdict for its items.
+    fn with_session<T>(
+        &self,
+        client: &str,
+        plan: impl FnOnce(&State, &StoredSession) -> T,
+    ) -> Result<Result<T, Verdict>, BackupError> {
         let is_current = !self.is_expired(client);
         if is_current && self.has_other_mount_point(client)? {
-            return Ok(Plan::Decided(SUPERSEDED));
+            return Ok(Err(SUPERSEDED));
         }
         let planned = self.read(client, |state| {
             persistent(state, client)
                 .filter(|_| is_current)
                 .map(|session| plan(state, session))
         })?;
-        Ok(planned.unwrap_or_else(|| Plan::Decided(self.without_session(client))))
+        Ok(planned.ok_or_else(|| self.without_session(client)))
     }
 
     /// A client that has connected since may have reused the identifier. A session that this
@@ -496,10 +559,7 @@ impl<S: Source> Restorer<'_, S> {
     }
 
     fn entry(&mut self, item: &EntryItem) -> Result<Plan, BackupError> {
-        let mut queue = match self.queue.take() {
-            Some(queue) if queue.owner == item.owner => queue,
-            _ => self.read_queue(&item.owner)?,
-        };
+        let mut queue = self.take_queue(&item.owner)?;
         let message = item
             .message
             .as_ref()
@@ -531,9 +591,17 @@ impl<S: Source> Restorer<'_, S> {
         Ok(plan)
     }
 
-    fn read_queue(&self, owner: &Owner) -> Result<CurrentQueue, BackupError> {
+    /// Takes the current queue, or reads that of another owner.
+    fn take_queue(&mut self, owner: &Owner) -> Result<CurrentQueue, BackupError> {
+        if let Some(queue) = self.queue.take().filter(|queue| queue.owner == *owner) {
+            return Ok(queue);
+        }
         let key = owner.key();
-        let before = Queued::read(self.job, self.job.node.shard_of(&key), owner)?;
+        let before = if self.unread.has(owner) {
+            Queued::default()
+        } else {
+            Queued::read(self.job, self.job.node.shard_of(&key), owner)?
+        };
         Ok(CurrentQueue {
             owner: owner.clone(),
             before,
@@ -711,7 +779,12 @@ impl<S: Source> Restorer<'_, S> {
         Ok(self.source.shared(number)?.complete(&held.message))
     }
 
-    async fn add(&mut self, shard: ShardId, step: Step, label: Label) -> Result<(), BackupError> {
+    async fn add(
+        &mut self,
+        shard: ShardId,
+        step: Step,
+        labels: Vec<Label>,
+    ) -> Result<(), BackupError> {
         let index = usize::from(shard.0);
         let bytes = step.size_bytes();
         let is_waiting = matches!(&step, Step::GroupEntry { group, .. } if self.must_wait(group));
@@ -724,7 +797,7 @@ impl<S: Source> Restorer<'_, S> {
         }
         let batch = &mut self.batches[index];
         batch.steps.push(step);
-        batch.labels.push(label);
+        batch.labels.extend(labels);
         batch.bytes += bytes;
         batch.is_waiting = is_waiting;
         if bytes > COMMAND_BYTES_MAX {
@@ -772,12 +845,11 @@ impl<S: Source> Restorer<'_, S> {
         if job.submit_with(shard, command, everywhere).await? != Outcome::Done {
             return Err(SubmitError::Unknown.into());
         }
-        let verdicts: Vec<_> = job.read(shard, |state| {
-            restore
-                .steps
-                .iter()
-                .map(|step| self.check(state, step))
-                .collect()
+        let mut verdicts = Vec::with_capacity(labels.len());
+        job.read(shard, |state| {
+            for step in &restore.steps {
+                self.check(state, step, &mut verdicts);
+            }
         })?;
         labels
             .into_iter()
@@ -793,9 +865,9 @@ impl<S: Source> Restorer<'_, S> {
         })
     }
 
-    /// The verdict for a step that was applied. A client may have connected or published since it
+    /// Adds the verdicts for a step that was applied. A client may have connected or published since it
     /// was planned, and the shard then ignores it.
-    fn check(&self, state: &State, step: &Step) -> Verdict {
+    fn check(&self, state: &State, step: &Step, verdicts: &mut Vec<Verdict>) {
         let restored_if = |has_effect: bool| {
             if has_effect {
                 Verdict::Restored
@@ -809,7 +881,11 @@ impl<S: Source> Restorer<'_, S> {
                 |session| restored_if(has_effect(session)),
             )
         };
-        match step {
+        let verdict = match step {
+            Step::Broadcast { receivers, .. } => {
+                let of_receivers = receivers.iter().map(|(it, _)| in_session(it, &|_| true));
+                return verdicts.extend(of_receivers);
+            }
             Step::Session { facts, .. } => in_session(&facts.client_id, &|_| true),
             Step::Received { client, packet_id } => {
                 in_session(client, &|session| session.received.contains(packet_id))
@@ -838,7 +914,8 @@ impl<S: Source> Restorer<'_, S> {
                         || (session.connection.is_none() && session.will.is_none())
                 }))
             }
-        }
+        };
+        verdicts.push(verdict);
     }
 }
 
@@ -854,6 +931,7 @@ fn memory_bytes(step: &Step) -> u64 {
         Step::Received { .. }
         | Step::AwaitsRetained { .. }
         | Step::Entry { .. }
+        | Step::Broadcast { .. }
         | Step::GroupEntry { .. } => step.size_bytes() as u64,
     }
 }

@@ -46,9 +46,8 @@ impl<'a> VerifiedFile<'a> {
         };
         large_items::admit(&self.job.node, frame.length).await?;
         let item = items.read(frame)?;
-        let is_cached = |number: &u64| self.cache.borrow().0.contains_key(number);
-        if let Some(number) = item.reference().filter(|number| !is_cached(number)) {
-            large_items::admit(&self.job.node, self.shared_frame(number)?.length).await?;
+        if let Some(number) = item.reference() {
+            self.admit(number).await?;
         }
         Ok(Some(item))
     }
@@ -73,6 +72,13 @@ impl Source for VerifiedFile<'_> {
             let next = self.next(&mut items).await;
             next.map(|item| item.map(|item| (item, items)))
         })
+    }
+
+    async fn admit(&self, number: u64) -> Result<(), BackupError> {
+        if self.cache.borrow().0.contains_key(&number) {
+            return Ok(());
+        }
+        large_items::admit(&self.job.node, self.shared_frame(number)?.length).await
     }
 
     fn shared(&self, number: u64) -> Result<Shared, BackupError> {

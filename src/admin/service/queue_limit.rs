@@ -32,6 +32,7 @@ impl Admin {
         let shard = match owner {
             QueueOwner::Session(client) => self.node.shard_of(client),
             QueueOwner::Group(group) => self.node.shard_of_group(group),
+            QueueOwner::Backlog(_) => return None,
         };
         match self
             .cluster

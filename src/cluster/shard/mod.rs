@@ -320,6 +320,10 @@ impl Shard {
             self.outbox_bytes() as u64,
             fetched_bytes as u64,
         );
+        let (backlogs, _) = self.state.read().backlog_counts();
+        metrics
+            .vitals
+            .set_shard_backlogs(self.id.0, backlogs as u64);
         self.submitter.failures.report(metrics);
         self.visibility.failures.report(metrics);
     }

@@ -24,6 +24,10 @@ const QUEUE_BYTES: u64 = 208;
 /// Added for a queue of more than `SHORT_QUEUE_LEN` entries: the first node of its tree of blocks.
 const LONG_QUEUE_BYTES: u64 = 768;
 const SHORT_QUEUE_LEN: usize = 128;
+/// A cursor in its session, among the followers of its backlog and among the large queues.
+const BACKLOG_CURSOR_BYTES: u64 = 144;
+/// A backlog without the price of its queue.
+const BACKLOG_BYTES: u64 = 256;
 /// A channel without messages.
 pub const CHANNEL_BYTES: u64 = 1024;
 /// A message in a channel's queue, with its share of the trees. An event in a store takes less.
@@ -104,13 +108,20 @@ impl Sum for Footprint {
     }
 }
 
-/// A queue with this many entries, of which `expiring` can expire.
+/// A queue with this many entries, of which `expiring` can expire, and with this many cursors.
 #[inline]
-pub(super) fn queue_bytes(entries: usize, expiring: usize) -> u64 {
+pub(super) fn queue_bytes(entries: usize, expiring: usize, cursors: usize) -> u64 {
     let price = |count: usize, first, each| u64::from(count > 0) * first + count as u64 * each;
-    price(entries, QUEUE_BYTES, ENTRY_BYTES)
+    price(entries + cursors, QUEUE_BYTES, 0)
+        + price(entries, 0, ENTRY_BYTES)
+        + price(cursors, 0, BACKLOG_CURSOR_BYTES)
         + price(expiring, DEADLINE_BYTES, EXPIRING_ENTRY_BYTES)
         + u64::from(entries > SHORT_QUEUE_LEN) * LONG_QUEUE_BYTES
+}
+
+/// A backlog whose filter and tenant have these lengths.
+pub(super) fn backlog_bytes(lengths: [usize; 2]) -> u64 {
+    BACKLOG_BYTES + lengths.map(shared).iter().sum::<u64>()
 }
 
 /// A session without its subscriptions, Will and queue.

@@ -151,6 +151,8 @@ pub(super) fn messages_mut(command: &mut Command) -> Vec<&mut Arc<Message>> {
         | Command::Kick { .. }
         | Command::Discard { .. }
         | Command::DeleteRemoved { .. }
+        | Command::PurgeUnread { .. }
+        | Command::TrimBacklog { .. }
         | Command::Part(_)
         | Command::Declare(_)
         | Command::Unheard(_)

@@ -144,9 +144,7 @@ impl Admin {
                             .unwrap_or(Timestamp(session.facts.connected_at_ms)),
                     )
                 });
-                let backlog = session
-                    .connection
-                    .map_or(0, |_| session.queue.entries.len());
+                let backlog = session.connection.map_or(0, |_| session.queue.len());
                 let is_in_memory =
                     !session.is_persistent() && session.subscriptions.values().next().is_some();
                 let unreachable =
@@ -224,7 +222,7 @@ impl Admin {
         let in_memory = live.as_ref().map_or(0, |live| live.queued);
         let holding = self.node.is_holding_publishers(id).then(|| {
             let stored = self.cluster.read(self.node.shard_of(id), |state| {
-                Some(state.stored_session(id)?.queue.entries.len())
+                Some(state.stored_session(id)?.queue.len())
             });
             Condition::HoldingPublishers {
                 messages: in_memory + stored.flatten().unwrap_or(0),

@@ -6,7 +6,7 @@ use super::*;
 use crate::mqtt::{Message, Origin, QoS};
 use crate::replica::{Target, broadcast};
 use crate::shard::submit::waiter::send_replies;
-use crate::signal::Initiator;
+use troupemq_core::signal::Initiator;
 
 type Waiting = oneshot::Receiver<Result<Completed, SubmitError>>;
 

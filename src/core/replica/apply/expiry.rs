@@ -34,7 +34,9 @@ impl State {
         let mut entries = 0;
         let mut bytes = 0;
         let mut payloads = BTreeSet::new();
-        while count < batch.items_max
+        // An entry of a backlog expires for all its sessions at once.
+        let mut further_reports = 0;
+        while count as usize + further_reports < batch.items_max as usize
             && entries < batch.entries_max
             && let Some(Reverse((_, key))) = due.pop()
         {
@@ -53,12 +55,17 @@ impl State {
                 entries += self
                     .sessions
                     .get(client)
-                    .map_or(0, |session| session.queue.entries.len());
+                    .map_or(0, |session| session.queue.own_len());
             }
             let DueKey::Queue(owner) = key else { continue };
             let Some(queue) = self.queue_of(owner) else {
                 continue;
             };
+            if let QueueOwner::Backlog(id) = owner
+                && let Some(backlog) = self.sessions.backlogs.get(*id)
+            {
+                further_reports += backlog.followers().len().saturating_sub(1);
+            }
             let expiring = queues
                 .entry(owner)
                 .or_insert_with(|| queue.entries.expiring().peekable());
@@ -96,6 +103,7 @@ impl State {
                     self.remove_session(scope, &client, RemovalReason::SessionExpired)
                 }
                 DueKey::Waiting(group, cause) => self.end_wait(scope, &group, cause),
+                DueKey::Queue(QueueOwner::Backlog(id)) => self.expire_unread(scope, id, is_heard),
                 DueKey::Queue(owner) => self.expire_queued(scope, owner, is_heard),
                 DueKey::Retained(topic) => {
                     self.retained.remove(&topic, &mut self.due, &mut self.dirty)

@@ -80,6 +80,7 @@ impl State {
                 SequenceCheck::Apply => {
                     scope.origin = (node, incarnation, seq);
                     let outcome = self.apply_command(scope, command);
+                    self.settle_backlogs(scope);
                     scope.out.answers.push(Answer {
                         node,
                         incarnation,
@@ -235,7 +236,7 @@ impl State {
                 client,
                 connection,
                 window,
-            } => return self.set_window(client, *connection, *window),
+            } => return self.set_window(scope, client, *connection, *window),
             Command::Withhold {
                 client,
                 connection,
@@ -266,6 +267,8 @@ impl State {
                 self.discard_damaged(scope, owner, *epoch, seqs)
             }
             Command::DropExcess { owner } => self.drop_excess(scope, owner),
+            Command::PurgeUnread { client, before } => self.purge_unread(scope, client, *before),
+            Command::TrimBacklog { backlog } => self.trim_backlog(*backlog),
             Command::DeleteRemoved { owner, through } => {
                 (self.queues).delete_removed(owner, *through, &mut self.dirty, &mut self.payloads)
             }

@@ -7,12 +7,14 @@ use bytestring::ByteString;
 
 use super::identity::SessionChange;
 use super::scope::Scope;
+use crate::mqtt::Message;
 use crate::replica::command::restore::{Restore, Step};
+use crate::replica::command::{RoutingOptions, Target};
 use crate::replica::due::DueKey;
 use crate::replica::event::Event;
 use crate::replica::ids::{ConnectionRef, ShardId};
 use crate::replica::presence::Status;
-use crate::replica::queues::{Bounds, QueueEntry, Queues, Slot};
+use crate::replica::queues::{Bounds, DeliveryOptions, QueueEntry, Queues, Slot};
 use crate::replica::records::{QueueOwner, RecordKey};
 use crate::replica::retained::cursor::RetainedCursor;
 use crate::replica::sessions::{
@@ -78,6 +80,11 @@ impl State {
                         UNBOUNDED,
                     );
                 }
+                Step::Broadcast {
+                    message,
+                    filter,
+                    receivers,
+                } => self.restore_broadcast(scope, message, filter, receivers),
                 Step::Retained(message) => {
                     if self.would_restore_retained(message) {
                         self.retained.retain(
@@ -201,8 +208,10 @@ impl State {
             return;
         };
         let head = &mut session.queue_head;
-        let keeps_seq =
-            session.connection.is_none() && !is_internal(client) && entry.seq >= head.next_seq;
+        let keeps_seq = session.connection.is_none()
+            && !is_internal(client)
+            && entry.seq >= head.next_seq
+            && session.queue.unread_len() == 0;
         if keeps_seq {
             head.next_seq = entry.seq;
         }
@@ -241,6 +250,37 @@ impl State {
             .map(|session| &mut session.queue_head)
         {
             head.next_seq = head.next_seq.max(head.sent_seq + 1);
+        }
+    }
+
+    fn restore_broadcast(
+        &mut self,
+        scope: &mut Scope,
+        message: &Arc<Message>,
+        filter: &ByteString,
+        receivers: &[(ByteString, DeliveryOptions)],
+    ) {
+        let entry = |options: &DeliveryOptions| options.entry(0, QueueEntry::for_group(message));
+        let target = |(client, options): &(ByteString, DeliveryOptions)| {
+            let entry = entry(options);
+            Target::Session {
+                client: client.clone(),
+                qos: entry.qos,
+                retain: entry.retain,
+                subscription_ids: entry.subscription_ids,
+                retained_origin: false,
+                routing_ns: None,
+            }
+        };
+        let targets: Vec<Target> = receivers.iter().map(target).collect();
+        let options: Vec<_> = receivers.iter().map(|(_, options)| *options).collect();
+        let restored = Some((filter, options.as_slice()));
+        self.payloads.message_arrived(message, 1);
+        let is_shared = self.share(scope, (message, &targets), RoutingOptions::NONE, restored);
+        for (at, (client, options)) in receivers.iter().enumerate() {
+            if is_shared.get(at) != Some(&true) {
+                self.restore_entry(scope, client, &entry(options), false);
+            }
         }
     }
 

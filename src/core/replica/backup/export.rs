@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytestring::ByteString;
 
+use super::backlog::{ExportedBacklog, cursors_item};
 use super::cut::Cut;
 use super::item::{
     EntryItem, Held, Item, Owner, ServiceItem, SessionItem, Shared, WillItem, shift_header,
@@ -16,15 +17,15 @@ use crate::replica::channel;
 use crate::replica::command::Target;
 use crate::replica::ids::ShardId;
 use crate::replica::message::{shift, shifted};
-use crate::replica::queues::{QueueEntry, QueueHead, decode_entry};
+use crate::replica::queues::{Cursor, QueueEntry, QueueHead, Slot, decode_entry};
 use crate::replica::records::{
     AccessRecord, PayloadId, QueueOwner, RecordError, RecordKey, Reference, damaged, decode,
     decode_part, decode_with_reference,
 };
 use crate::replica::sessions::{DueWill, Lifetime, StoredSession, decode_session, is_internal};
 
-/// The state of an export. It holds a few numbers per session and shared payload of one shard, the
-/// messages that were between shards, and one payload.
+/// The state of an export. It holds a few numbers per session, shared payload and entry of a backlog
+/// of one shard, the messages that were between shards, and one payload.
 #[derive(Debug)]
 pub struct Exporter<'a> {
     cut: &'a Cut,
@@ -48,6 +49,9 @@ struct ShardExport {
     lost: BTreeSet<PayloadId>,
     /// The `seq` below which an owner's entries belong to a removed queue.
     removed: BTreeMap<QueueOwner, u64>,
+    backlogs: BTreeMap<u64, ExportedBacklog>,
+    /// The cursors of the sessions whose queues have not ended yet.
+    cursors: BTreeMap<ByteString, Vec<Cursor>>,
     /// The persistent sessions.
     sessions: BTreeMap<ByteString, Exported>,
     /// The queue whose entries are being read.
@@ -117,7 +121,7 @@ impl<'a> Exporter<'a> {
     }
 
     pub fn begin_shard(&mut self, shard: ShardId, out: &mut Vec<Item>) {
-        self.switch_queue(None, out);
+        self.end_shard(out);
         self.shard = ShardExport {
             number: shard.0,
             to_wall_ms: self.cut.to_wall_ms(shard),
@@ -174,7 +178,14 @@ impl<'a> Exporter<'a> {
             RecordKey::DueWill(_) => self.due_will(decode(key, value)?, out),
             RecordKey::Removed(owner) => _ = self.shard.removed.insert(owner, decode(key, value)?),
             RecordKey::Entry(owner, seq) if Some(&seq) < self.shard.removed.get(&owner) => {}
-            RecordKey::Entry(owner, _) => self.entry(owner, key, value, out)?,
+            RecordKey::Entry(owner, seq) => self.entry(owner, seq, (key, value), out)?,
+            RecordKey::Backlog(id) => {
+                let backlog = ExportedBacklog::new(decode(key, value)?);
+                self.shard.backlogs.insert(id, backlog);
+            }
+            RecordKey::Cursors(client) => {
+                _ = self.shard.cursors.insert(client, decode(key, value)?)
+            }
             RecordKey::Retained(topic) => {
                 if !self.to_retain.contains_key(&topic) && !is_statistic(&topic) {
                     let (message, reference) = decode_with_reference::<Arc<Message>>(key, value)?;
@@ -207,6 +218,7 @@ impl<'a> Exporter<'a> {
             | RecordKey::Rules
             | RecordKey::ChecksAllWills
             | RecordKey::PartlyTaken(_)
+            | RecordKey::BacklogCounter
             | RecordKey::KeptUpload(_)
             | RecordKey::ExcessMax
             | RecordKey::Shortage
@@ -238,7 +250,7 @@ impl<'a> Exporter<'a> {
 
     /// Appends the items that remain after the last shard.
     pub fn finish(mut self, out: &mut Vec<Item>) {
-        self.switch_queue(None, out);
+        self.end_shard(out);
         out.extend(self.arriving.into_values().flatten().map(Item::Entry));
         let retained = self
             .to_retain
@@ -360,8 +372,8 @@ impl<'a> Exporter<'a> {
     fn entry(
         &mut self,
         owner: QueueOwner,
-        key: &[u8],
-        value: &[u8],
+        seq: u64,
+        (key, value): (&[u8], &[u8]),
         out: &mut Vec<Item>,
     ) -> Result<(), RecordError> {
         let (owner, sent_seq) = match owner {
@@ -372,8 +384,21 @@ impl<'a> Exporter<'a> {
                 (Owner::Session(client), session.sent_seq)
             }
             QueueOwner::Group(group) => (Owner::Group(group), 0),
+            QueueOwner::Backlog(id) => return self.backlog_entry(id, key, value, out),
         };
         self.switch_queue(Some(&owner), out);
+        if let Some(link) = Slot::from_linked_value(seq, key, value)?.and_then(|it| it.link()) {
+            let backlog = self.shard.backlogs.get(&link.backlog);
+            let number = backlog.and_then(|backlog| backlog.number_of(link.position));
+            out.extend(number.map(|number| Item::Linked {
+                client: owner.key(),
+                seq,
+                was_sent: seq <= sent_seq,
+                number,
+                options: link.options,
+            }));
+            return Ok(());
+        }
         let (entry, reference) = decode_entry(key, value)?;
         if self.is_lost(reference) {
             return Ok(());
@@ -388,20 +413,53 @@ impl<'a> Exporter<'a> {
         Ok(())
     }
 
-    /// When a queue ends, appends the messages that were on their way to it.
+    fn backlog_entry(
+        &mut self,
+        id: u64,
+        key: &[u8],
+        value: &[u8],
+        out: &mut Vec<Item>,
+    ) -> Result<(), RecordError> {
+        let (entry, reference) = decode_entry(key, value)?;
+        let Some(message) = entry.message.as_ref().filter(|_| !self.is_lost(reference)) else {
+            return Ok(());
+        };
+        let message = self.held(key, message, reference)?;
+        let backlog = self.shard.backlogs.get_mut(&id);
+        let backlog = backlog.ok_or_else(|| damaged(key, "its backlog is missing"))?;
+        let entry = backlog.add(self.shared_count, entry, message);
+        out.push(Item::Shared(Shared::Entry(Box::new(entry))));
+        self.shared_count += 1;
+        Ok(())
+    }
+
+    /// Ends the last queue, and those that have only cursors.
+    fn end_shard(&mut self, out: &mut Vec<Item>) {
+        self.switch_queue(None, out);
+        while let Some(client) = self.shard.cursors.keys().next().cloned() {
+            self.end_queue(&Owner::Session(client), out);
+        }
+    }
+
     fn switch_queue(&mut self, next: Option<&Owner>, out: &mut Vec<Item>) {
         if self.shard.queue.as_ref() == next {
             return;
         }
         if let Some(ended) = std::mem::replace(&mut self.shard.queue, next.cloned()) {
-            out.extend(
-                self.arriving
-                    .remove(&ended)
-                    .into_iter()
-                    .flatten()
-                    .map(Item::Entry),
-            );
+            self.end_queue(&ended, out);
         }
+    }
+
+    /// Appends a session's cursors, and then the messages that were on their way to the queue.
+    fn end_queue(&mut self, owner: &Owner, out: &mut Vec<Item>) {
+        if let Owner::Session(client) = owner
+            && let Some(cursors) = self.shard.cursors.remove(client)
+            && self.shard.sessions.contains_key(client)
+        {
+            out.extend(cursors_item(client.clone(), &cursors, &self.shard.backlogs));
+        }
+        let arriving = self.arriving.remove(owner);
+        out.extend(arriving.into_iter().flatten().map(Item::Entry));
     }
 
     fn is_lost(&self, reference: Option<Reference>) -> bool {

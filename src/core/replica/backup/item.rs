@@ -6,10 +6,11 @@ use bytes::Bytes;
 use bytestring::ByteString;
 use serde::{Deserialize, Serialize};
 
+use super::backlog::{BacklogEntry, CursorItem};
 use crate::mqtt::{GroupId, Message, QoS, SubscriptionIds, topic_filter};
 use crate::replica::channel::{BackupChannel, BackupMessage, ChannelKey, Header};
 use crate::replica::message::{shift, with_payload};
-use crate::replica::queues::SEQ_MAX;
+use crate::replica::queues::{DeliveryOptions, SEQ_MAX};
 use crate::replica::records::{decode, encode};
 use crate::replica::sessions::{SubscriptionRecord, WillRecord};
 use crate::signal::ConnectionFacts;
@@ -43,6 +44,21 @@ pub enum Item {
     ChannelMessage {
         key: ChannelKey,
         message: Box<BackupMessage>,
+    },
+    /// An `Entry` of a session whose message is the `Shared::Entry` with this number. This and the
+    /// next exist since cluster version 12.
+    Linked {
+        client: ByteString,
+        seq: u64,
+        was_sent: bool,
+        number: u64,
+        options: DeliveryOptions,
+    },
+    /// Stands for `messages` entries of a session, at this place among its others.
+    Cursors {
+        client: ByteString,
+        cursors: Vec<CursorItem>,
+        messages: u64,
     },
 }
 
@@ -83,6 +99,8 @@ pub enum Part {
 pub enum Shared {
     Payload(Bytes),
     Message(Arc<Message>),
+    /// Since cluster version 12.
+    Entry(Box<BacklogEntry>),
 }
 
 /// A message, which is incomplete if it refers to shared content.
@@ -166,6 +184,7 @@ impl Item {
                 Err("its topic filter is invalid")
             }
             Self::Entry(entry) if entry.seq > SEQ_MAX / 2 => Err("its position is too large"),
+            Self::Linked { seq, .. } if *seq > SEQ_MAX / 2 => Err("its position is too large"),
             Self::Received { packet_id: 0, .. } => Err("its packet identifier is 0"),
             Self::Shared(_)
             | Self::Session(_)
@@ -176,7 +195,9 @@ impl Item {
             | Self::Retained(_)
             | Self::Will(_)
             | Self::Channel(_)
-            | Self::ChannelMessage { .. } => Ok(item),
+            | Self::ChannelMessage { .. }
+            | Self::Linked { .. }
+            | Self::Cursors { .. } => Ok(item),
         }
     }
 
@@ -187,7 +208,9 @@ impl Item {
             Self::Entry(EntryItem {
                 owner: Owner::Session(_),
                 ..
-            }) => Part::SessionQueues,
+            })
+            | Self::Linked { .. }
+            | Self::Cursors { .. } => Part::SessionQueues,
             Self::Subscription { .. } | Self::AwaitsRetained { .. } => Part::Subscriptions,
             Self::Entry(EntryItem {
                 owner: Owner::Group(_),
@@ -199,12 +222,17 @@ impl Item {
         }
     }
 
-    /// The number of the shared content that the item refers to.
+    /// The number of the shared content that the item refers to, or the highest of them.
     pub fn reference(&self) -> Option<u64> {
         match self {
             Self::Entry(entry) => entry.message.as_ref()?.shared,
             Self::Retained(held) => held.shared,
-            Self::Shared(_)
+            Self::Shared(Shared::Entry(entry)) => entry.message.shared,
+            Self::Linked { number, .. } => Some(*number),
+            Self::Cursors { cursors, .. } => {
+                cursors.iter().map(|it| it.end.saturating_sub(1)).max()
+            }
+            Self::Shared(Shared::Payload(_) | Shared::Message(_))
             | Self::Session(_)
             | Self::Received { .. }
             | Self::Subscription { .. }
@@ -222,6 +250,7 @@ impl Shared {
         match self {
             Self::Payload(payload) => with_payload(message, payload.clone()),
             Self::Message(whole) => Arc::clone(whole),
+            Self::Entry(entry) => Arc::clone(&entry.message.message),
         }
     }
 }
@@ -278,7 +307,13 @@ impl Counts {
         match item {
             Item::Session(_) => self.sessions += 1,
             Item::Subscription { .. } => self.subscriptions += 1,
-            Item::Entry(entry) => self.queued_messages += u64::from(entry.message.is_some()),
+            Item::Entry(EntryItem { message: None, .. }) => {}
+            Item::Entry(_) | Item::Linked { .. } => {
+                self.queued_messages = self.queued_messages.saturating_add(1)
+            }
+            Item::Cursors { messages, .. } => {
+                self.queued_messages = self.queued_messages.saturating_add(*messages)
+            }
             Item::Retained(_) => self.retained_messages += 1,
             Item::Will(_) => self.wills += 1,
             Item::Channel(_) => self.channels += 1,

@@ -3,6 +3,7 @@
 //! A backup is a sequence of [`Item`]s. They name clients, topics and queues, but no shard, node or
 //! outbox, so they can be restored into a cluster of any shape. All times are wall clock times.
 
+mod backlog;
 mod cut;
 mod export;
 mod item;
@@ -10,6 +11,7 @@ mod item;
 #[cfg(test)]
 mod backup_test;
 
+pub use backlog::{BacklogEntry, CursorItem, Replay, Replayed};
 pub use cut::{Cut, InTransit, Transfers};
 pub use export::{Exporter, is_statistic};
 pub use item::{
@@ -18,3 +20,4 @@ pub use item::{
 };
 
 pub use super::command::restore::{Restore, Step};
+pub use super::queues::DeliveryOptions;

@@ -21,6 +21,8 @@ pub enum Subject {
     /// The queue of a shared subscription.
     Group(GroupId),
     Channel(ChannelKey),
+    /// A backlog, whose id no successor has; since cluster version 12.
+    Backlog(u64),
 }
 
 impl From<QueueOwner> for Subject {
@@ -28,6 +30,7 @@ impl From<QueueOwner> for Subject {
         match owner {
             QueueOwner::Session(client) => Self::Session(client),
             QueueOwner::Group(group) => Self::Group(group),
+            QueueOwner::Backlog(id) => Self::Backlog(id),
         }
     }
 }

@@ -30,7 +30,10 @@ impl Command {
         let adds_message = |step: &Step| {
             matches!(
                 step,
-                Step::Entry { .. } | Step::GroupEntry { .. } | Step::Will { .. }
+                Step::Entry { .. }
+                    | Step::GroupEntry { .. }
+                    | Step::Broadcast { .. }
+                    | Step::Will { .. }
             )
         };
         if let Self::Restore(restore) = self {
@@ -61,6 +64,10 @@ impl Command {
             since::UNLIMITED_QUEUES
         } else if matches!(self, Self::DeleteRemoved { .. }) {
             since::REMOVAL_STEPS
+        } else if matches!(self, Self::PurgeUnread { .. } | Self::TrimBacklog { .. })
+            || matches!(self, Self::Restore(restore) if restore.has_broadcast())
+        {
+            since::BACKLOGS
         } else if matches!(self, Self::ReviewBacklog { .. }) {
             since::BACKLOG_WAITS
         } else {
@@ -159,6 +166,8 @@ impl Command {
             | Self::LendShared { .. }
             | Self::Discard { .. }
             | Self::DeleteRemoved { .. }
+            | Self::PurgeUnread { .. }
+            | Self::TrimBacklog { .. }
             | Self::RemoveGroup { .. }
             | Self::Take(_)
             | Self::TrimOutbox { .. }

@@ -236,6 +236,10 @@ pub enum Command {
     /// One step in the deletion of a long queue whose owner was removed: deletes its entries up to
     /// `through`.
     DeleteRemoved { owner: QueueOwner, through: u64 },
+    /// Like `Purge`, for what a session has unread in backlogs before a position.
+    PurgeUnread { client: ByteString, before: u64 },
+    /// One step in the deletion of a backlog's entries that no session needs.
+    TrimBacklog { backlog: u64 },
 
     // Shared subscriptions
     /// Replaces the shared subscriptions that a node declares in this shard.

@@ -6,7 +6,7 @@ use bytestring::ByteString;
 use serde::{Deserialize, Serialize};
 
 use crate::mqtt::{GroupId, Message};
-use crate::replica::queues::QueueEntry;
+use crate::replica::queues::{DeliveryOptions, QueueEntry};
 use crate::replica::sessions::{SubscriptionRecord, WillRecord};
 use crate::signal::ConnectionFacts;
 
@@ -61,6 +61,13 @@ pub enum Step {
         will: WillRecord,
         due_in_ms: u64,
     },
+    /// Appends to the queues of sessions that had the message in a backlog of this filter. They
+    /// share it again if they can. It exists since cluster version 12.
+    Broadcast {
+        message: Arc<Message>,
+        filter: ByteString,
+        receivers: Vec<(ByteString, DeliveryOptions)>,
+    },
 }
 
 impl Restore {
@@ -72,6 +79,10 @@ impl Restore {
     /// The approximate encoded size.
     pub fn size_bytes(&self) -> usize {
         self.steps.iter().map(Step::size_bytes).sum()
+    }
+
+    pub(super) fn has_broadcast(&self) -> bool {
+        (self.steps.iter()).any(|step| matches!(step, Step::Broadcast { .. }))
     }
 
     /// See `large_payload::messages_mut`. A Will is small, and is stamped when it is due.
@@ -87,7 +98,9 @@ impl Step {
     fn message_mut(&mut self) -> Option<&mut Arc<Message>> {
         match self {
             Self::Entry { entry, .. } => entry.message.as_mut(),
-            Self::GroupEntry { message, .. } | Self::Retained(message) => Some(message),
+            Self::GroupEntry { message, .. }
+            | Self::Broadcast { message, .. }
+            | Self::Retained(message) => Some(message),
             Self::Session { .. }
             | Self::Received { .. }
             | Self::Subscription { .. }
@@ -115,6 +128,14 @@ impl Step {
                 Self::Entry { client, entry, .. } => client.len() + entry.size_bytes(),
                 Self::GroupEntry { group, message } => {
                     group.share.len() + group.filter.len() + message.size_bytes()
+                }
+                Self::Broadcast {
+                    message,
+                    filter,
+                    receivers,
+                } => {
+                    let names = receivers.iter().map(|(client, _)| FIXED + client.len());
+                    message.size_bytes() + filter.len() + names.sum::<usize>()
                 }
                 Self::Retained(message) => message.size_bytes(),
                 Self::Will { client, will, .. } => client.len() + will.message.size_bytes(),

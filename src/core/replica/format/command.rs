@@ -112,6 +112,8 @@ commands! {
         31 Restore(content),
         32 Discard { client, seqs },
         33 DeleteRemoved { owner, through },
+        34 PurgeUnread { client, before },
+        35 TrimBacklog { backlog },
         40 SetUnlimited(content),
     }
     in_envelope {

@@ -24,6 +24,8 @@ pub(super) struct Protected {
     pub through_seq: u64,
     /// The entries with QoS 2 up to this one.
     pub begun_seq: u64,
+    /// In a backlog, the entries up to this key have expired already.
+    pub expired: ExpiryKey,
 }
 
 impl Protected {
@@ -37,7 +39,7 @@ impl Protected {
     fn key_of(self, seq: u64, qos: QoS, expires_at_ms: Option<u64>) -> Option<ExpiryKey> {
         let is_protected =
             seq <= self.through_seq || (qos == QoS::ExactlyOnce && seq <= self.begun_seq);
-        Some((expires_at_ms?, seq)).filter(|_| !is_protected)
+        Some((expires_at_ms?, seq)).filter(|key| !is_protected && *key > self.expired)
     }
 }
 

@@ -245,6 +245,19 @@ impl Entries {
         self.newest.first_expiry = first_expiry(&self.newest);
     }
 
+    /// See `Protected::expired`.
+    pub(crate) fn expired_through(&self) -> ExpiryKey {
+        self.protected.expired
+    }
+
+    /// Leaves the first of `expiring` in place, but as expired, and returns it.
+    pub(crate) fn expire_first(&mut self) -> Option<Slot> {
+        let key @ (_, seq) = self.first_expiring()?;
+        self.protected.expired = key;
+        self.index_again(seq, seq);
+        self.by_seq(seq).map(Cow::into_owned)
+    }
+
     /// The first of `expiring`.
     #[inline]
     pub(crate) fn first_expiring(&self) -> Option<ExpiryKey> {

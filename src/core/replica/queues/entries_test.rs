@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use super::*;
 use crate::mqtt::QoS;
 use crate::replica::payloads::StoredAs;
+use crate::replica::queues::cursor::{DeliveryOptions, Link};
 use crate::replica::queues::packed::Stub;
 use crate::replica::testing::Seeded;
 
@@ -21,7 +22,13 @@ fn stub(seq: u64, bytes: u32, expires_at_ms: Option<u64>) -> Stub {
 
 fn drawn(draw: &mut Seeded, seq: u64) -> Slot {
     let expiry = [None, Some(draw.below(300)), Some(u64::MAX - draw.below(2))];
+    let link = Link {
+        backlog: 1 + draw.below(2),
+        position: draw.below(500),
+        options: DeliveryOptions(draw.pick(&[0, 5, 1 << 33])),
+    };
     let stub = Stub {
+        link: draw.pick(&[None, Some(link)]),
         facts: draw.pick(&[0b1001, 0b1001, 0b1010, 0b1101, 0b1000]),
         stored_as: StoredAs(draw.pick(&[1, 1, 1, 2, 900, u32::MAX])),
         tenant: draw.pick(&[0, 0, 0, 1, 70_000]),

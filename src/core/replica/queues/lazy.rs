@@ -27,11 +27,14 @@ impl LazyQueue {
         self.queue.map_or_else(|| UNUSED.clone(), |queue| *queue)
     }
 
-    /// Frees the queue if it has no entries and protects no future ones.
+    /// Frees the queue if it has no entries or cursors, and protects no future entries.
     pub(crate) fn free_if_unused(&mut self) {
-        let unused = self
-            .queue
-            .take_if(|it| it.entries.is_empty() && it.shielded == 0 && it.reserved_seq == 0);
+        let unused = self.queue.take_if(|it| {
+            it.entries.is_empty()
+                && it.cursors.is_empty()
+                && it.shielded == 0
+                && it.reserved_seq == 0
+        });
         if let Some(queue) = unused {
             self.begun_seq = queue.begun_seq;
         }

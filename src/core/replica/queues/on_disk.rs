@@ -20,7 +20,7 @@ use super::slot::QueueEntry;
 use crate::replica::payloads::{APART_BYTES_MIN, Buffer, DiskReader};
 use crate::replica::records::{
     PayloadId, QueueOwner, ReadError, RecordError, Reference, damaged, decode_with_reference,
-    missing,
+    is_linked, missing,
 };
 
 /// Entries at the head of a queue that may stay in memory: a little more than twice the largest
@@ -29,7 +29,7 @@ pub(crate) const RESIDENT_FIRST: usize = 128;
 
 /// Entries per disk read. `READ_BYTES_MAX` is the approximate limit in bytes.
 pub(crate) const READ_ENTRIES_MAX: usize = 64;
-const READ_BYTES_MAX: usize = 256 * 1024;
+pub(super) const READ_BYTES_MAX: usize = 256 * 1024;
 
 /// The entries that are read ahead while one log entry is applied fill at most this many reads.
 const READS_AHEAD_MAX: usize = 16;
@@ -75,7 +75,7 @@ fn read_entries(
         // entries.
         let is_of_owner =
             key.len() == first.len() && key.iter().rev().skip(8).eq(first.iter().rev().skip(8));
-        if !is_of_owner {
+        if !is_of_owner || is_linked(value) {
             return true;
         }
         match decode_entry(key, value) {
@@ -107,7 +107,7 @@ fn read_entries(
 ///
 /// While the budget for fetched payloads is spent, a batch has one entry. If that needs a large
 /// payload which is not in memory, the result is `None` unless `force` is set.
-pub(crate) fn fetch_entries(
+pub(super) fn fetch_entries(
     disk: &DiskReader,
     owner: &QueueOwner,
     (first, last): (u64, u64),

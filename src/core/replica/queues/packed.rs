@@ -3,6 +3,7 @@
 //! An entry is one byte with its flags, and a varint for each field that differs from the previous
 //! entry. So messages of one size without gaps take one byte each.
 
+use super::cursor::{DeliveryOptions, Link};
 use crate::replica::payloads::StoredAs;
 
 /// All that a queue keeps of an entry whose message is not in memory.
@@ -15,6 +16,7 @@ pub(super) struct Stub {
     pub expires_at_ms: Option<u64>,
     pub stored_as: StoredAs,
     pub tenant: u32,
+    pub link: Option<Link>,
 }
 
 const FACTS: u8 = 0x0F;
@@ -25,11 +27,17 @@ const EXPIRES: u8 = 0x40;
 const HAS_MORE: u8 = 0x80;
 const OTHER_STORED_AS: u8 = 0x01;
 const OTHER_TENANT: u8 = 0x02;
+const IS_LINKED: u8 = 0x04;
+const OTHER_CURSOR: u8 = 0x08;
 
 impl Stub {
     fn encode(&self, previous: &Self, out: &mut Vec<u8>) {
         let flag = |is_set: bool, flag: u8| if is_set { flag } else { 0 };
-        let more = flag(self.stored_as != previous.stored_as, OTHER_STORED_AS)
+        let [link, former] = [self.link, previous.link].map(Option::unwrap_or_default);
+        let is_other = (link.backlog, link.options) != (former.backlog, former.options);
+        let more = flag(self.link.is_some(), IS_LINKED)
+            | flag(self.link.is_some() && is_other, OTHER_CURSOR)
+            | flag(self.stored_as != previous.stored_as, OTHER_STORED_AS)
             | flag(self.tenant != previous.tenant, OTHER_TENANT);
         let flags = self.facts
             | flag(self.seq != previous.seq + 1, HAS_GAP)
@@ -53,6 +61,9 @@ impl Stub {
         put(more & OTHER_STORED_AS, stored_as(self), stored_as(previous));
         let tenant = |stub: &Self| u64::from(stub.tenant);
         put(more & OTHER_TENANT, tenant(self), tenant(previous));
+        put(more & IS_LINKED, link.position, former.position);
+        put(more & OTHER_CURSOR, link.backlog, former.backlog);
+        put(more & OTHER_CURSOR, link.options.0, former.options.0);
     }
 
     /// Turns the previous entry into the next one.
@@ -83,6 +94,16 @@ impl Stub {
         }
         if more & OTHER_TENANT != 0 {
             self.tenant = take_small_difference(rest, self.tenant)?;
+        }
+        if more & IS_LINKED == 0 {
+            self.link = None;
+            return Some(());
+        }
+        let link = self.link.get_or_insert_default();
+        link.position = take_difference(rest, link.position)?;
+        if more & OTHER_CURSOR != 0 {
+            link.backlog = take_difference(rest, link.backlog)?;
+            link.options = DeliveryOptions(take_difference(rest, link.options.0)?);
         }
         Some(())
     }

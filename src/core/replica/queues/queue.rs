@@ -6,7 +6,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use serde::{Deserialize, Serialize};
 
-use super::block::Protected;
+use super::block::{ExpiryKey, Protected};
+use super::cursor::{Cursor, DeliveryOptions, Link};
 use super::entries::Entries;
 use super::limits::Bounds;
 use super::slot::{QueueEntry, Slot};
@@ -20,6 +21,10 @@ pub const IN_FLIGHT_MAX: usize = 50;
 
 /// Limit of entries of retained origin in one queue.
 pub(crate) const RETAINED_ORIGIN_MAX: usize = 100_000;
+
+/// A connected session has at most this many linked entries beyond its window, for reading ahead.
+/// Changing it needs a new cluster version.
+const LINKED_AHEAD_MAX: usize = 64;
 
 /// The `reserved_seq` of a queue that keeps expired messages.
 pub(crate) const ALL_ENTRIES: u64 = u64::MAX;
@@ -59,10 +64,16 @@ impl Default for QueueHead {
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Queue {
     /// A slot holds its message, or only metadata if the message is on disk (see `on_disk`).
+    /// What a session has unread in backlogs follows these.
     pub entries: Entries,
-    /// Entries of retained origin, which have their own limit.
+    /// Entries of retained origin, which have their own limit. It includes unread ones.
     pub retained_count: u32,
+    /// Of `entries`.
     pub(super) tally: Tally,
+    pub(super) cursors: Box<[Cursor]>,
+    /// The entries whose messages are in backlogs.
+    pub(super) link_count: u32,
+    pub(super) is_backlog: bool,
     /// This many entries at the head may be in flight, so the shard does not expire or discard
     /// them.
     pub(crate) shielded: u32,
@@ -151,9 +162,14 @@ impl Queue {
         }
     }
 
-    /// The number of entries.
+    /// The number of entries, with those that are unread in backlogs.
+    #[inline]
     pub fn len(&self) -> usize {
-        self.entries.len()
+        self.entries.len() + self.unread_len()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
     }
 
     /// The bytes that count for `StoredLimits::queue_bytes_max`.
@@ -161,8 +177,11 @@ impl Queue {
         self.tally().bytes
     }
 
+    #[inline]
     pub(crate) fn tally(&self) -> Tally {
-        self.tally
+        let mut tally = self.tally;
+        self.cursors.iter().for_each(|it| tally += it.unread);
+        tally
     }
 
     pub(crate) fn is_full(&self, head: &QueueHead, bounds: Bounds) -> bool {
@@ -215,6 +234,7 @@ impl Queue {
     pub(crate) fn append(&mut self, entry: Slot) {
         self.retained_count += u32::from(entry.is_retained_origin());
         self.tally += Tally::of(&entry);
+        self.link_count += u32::from(entry.link().is_some());
         if entry.expires_at_ms().is_some() && self.entries.expiry_count() == 0 {
             self.entries.protect(self.protected());
         }
@@ -227,6 +247,7 @@ impl Queue {
         let entry = self.entries.remove(seq)?;
         self.retained_count -= u32::from(entry.is_retained_origin());
         self.tally -= Tally::of(&entry);
+        self.link_count -= u32::from(entry.link().is_some());
         self.update_protection();
         Some(entry)
     }
@@ -236,12 +257,17 @@ impl Queue {
     pub(super) fn forget_message(&mut self, seq: u64) -> Option<Slot> {
         let former = self.entries.forget_message(seq)?;
         self.tally -= Tally::of(&former);
+        self.link_count -= u32::from(former.link().is_some());
         Some(former)
     }
 
     /// The queue's part of `Footprint::queues`.
     pub(crate) fn footprint(&self) -> u64 {
-        queue_bytes(self.entries.len(), self.entries.expiry_count())
+        queue_bytes(
+            self.entries.len(),
+            self.entries.expiry_count(),
+            self.cursors.len(),
+        )
     }
 
     /// Up to `max` entries with `seq > after`.
@@ -293,6 +319,7 @@ impl Queue {
         Protected {
             through_seq: self.shielded_seq().max(self.reserved_seq),
             begun_seq: self.begun_seq,
+            expired: self.entries.expired_through(),
         }
     }
 
@@ -373,5 +400,81 @@ impl Queue {
             return Vec::new();
         }
         seqs.into_iter().filter_map(|seq| self.take(seq)).collect()
+    }
+}
+
+/// Backlogs, and a session's part in them.
+impl Queue {
+    pub(super) fn of_backlog(expired: ExpiryKey) -> Self {
+        let mut queue = Self {
+            is_backlog: true,
+            ..Self::default()
+        };
+        queue.entries.protect(Protected {
+            expired,
+            ..Protected::default()
+        });
+        queue
+    }
+
+    pub(crate) fn cursors(&self) -> &[Cursor] {
+        &self.cursors
+    }
+
+    /// What the cursors have unread.
+    pub(crate) fn unread(&self) -> Tally {
+        let mut tally = self.tally();
+        tally -= self.tally;
+        tally
+    }
+
+    /// The number of entries that are unread in backlogs. They have no `seq` yet.
+    #[inline]
+    pub fn unread_len(&self) -> usize {
+        self.cursors.iter().map(|it| it.unread.messages()).sum()
+    }
+
+    /// The number of entries that no other session has.
+    pub(crate) fn own_len(&self) -> usize {
+        let own = (self.cursors.iter()).filter(|it| it.options == DeliveryOptions::OWN);
+        self.entries.len() + own.map(|it| it.unread.messages()).sum::<usize>()
+    }
+
+    /// Returns the former cursors.
+    pub(crate) fn set_cursors(&mut self, cursors: &[Cursor]) -> Box<[Cursor]> {
+        self.retained_count -= self.unread().retained;
+        let former = std::mem::replace(&mut self.cursors, cursors.into());
+        self.retained_count += self.unread().retained;
+        former
+    }
+
+    /// Counts a new entry of a backlog in which the session has an open cursor.
+    pub(crate) fn add_unread(&mut self, backlog: u64, slot: &Slot) {
+        let mut cursors = self.cursors.iter_mut();
+        if let Some(cursor) = cursors.find(|it| it.backlog == backlog && it.is_open()) {
+            let tally = cursor.tally_of(slot);
+            cursor.unread += tally;
+            self.retained_count += tally.retained;
+        }
+    }
+
+    /// How many entries a connected session lacks for its window and for reading ahead.
+    pub(crate) fn links_wanted(&self) -> usize {
+        let window = self.shielded as usize;
+        (window + window.min(LINKED_AHEAD_MAX)).saturating_sub(self.entries.len())
+    }
+
+    /// Whether a connected session has cursors that must give it entries, or have none left.
+    #[inline]
+    pub(crate) fn needs_filling(&self) -> bool {
+        !self.cursors.is_empty()
+            && self.shielded > 0
+            && (self.links_wanted() > 0 || self.unread_len() == 0)
+    }
+
+    /// The linked entries by `seq`. They are near the head.
+    pub(crate) fn links(&self) -> impl Iterator<Item = (u64, Link)> {
+        let linked = (self.entries.iter()).filter_map(|slot| Some((slot.seq(), slot.link()?)));
+        linked.take(self.link_count as usize)
     }
 }

@@ -2,10 +2,13 @@
 //! a [`Fetch`], which does not need the state's lock.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::sync::atomic::Ordering;
 
-use super::on_disk::fetch_entries;
-use super::queue::Queue;
+use super::backlog::Backlogs;
+use super::cursor::Link;
+use super::on_disk::{READ_BYTES_MAX, fetch_entries};
 use super::slot::{QueueEntry, Slot};
 use crate::replica::message::{shift, shifted, with_payload};
 use crate::replica::payloads::DiskReader;
@@ -47,10 +50,12 @@ pub struct Fetch {
     bytes: usize,
     /// The first entry, if it has no record yet. Only its payload is read then.
     unwritten: Option<Box<(QueueEntry, PayloadId)>>,
+    /// The `seq` and the link of each entry, if their messages are in backlogs.
+    links: Vec<(u64, Link)>,
 }
 
 impl Fetch {
-    /// Changes the range to the entries from `first` to `last`.
+    /// Changes the range to the entries from `first` to `last` of a shared subscription's queue.
     #[must_use]
     pub fn of(self, first: u64, last: u64) -> Self {
         Self {
@@ -74,6 +79,7 @@ impl Fetch {
     pub fn run_within_budget(&self, force: bool) -> Result<Option<Vec<QueueEntry>>, ReadError> {
         let read = match &self.unwritten {
             Some(reference) => Some(Vec::from_iter(fetch_unwritten(&self.disk, reference)?)),
+            None if !self.links.is_empty() => self.run_linked(force)?,
             None => fetch_entries(&self.disk, &self.owner, (self.first, self.last), force)?,
         };
         Ok(read.map(|read| {
@@ -81,6 +87,38 @@ impl Fetch {
                 .map(|entry| shifted_entry(entry, self.by_ms))
                 .collect()
         }))
+    }
+
+    /// Reads each backlog's range once, and ends before the first entry that a read has not reached.
+    fn run_linked(&self, force: bool) -> Result<Option<Vec<QueueEntry>>, ReadError> {
+        let mut by_backlog = BTreeMap::new();
+        let mut entries = Vec::new();
+        let mut bytes = 0;
+        for (seq, link) in &self.links {
+            let read = match by_backlog.entry(link.backlog) {
+                Entry::Occupied(read) => read.into_mut(),
+                Entry::Vacant(_) if bytes >= READ_BYTES_MAX => break,
+                Entry::Vacant(unread) => {
+                    let last = (self.links.iter()).rfind(|(_, it)| it.backlog == link.backlog);
+                    let range = (link.position, last.map_or(0, |(_, it)| it.position));
+                    let owner = QueueOwner::Backlog(link.backlog);
+                    let read = match fetch_entries(&self.disk, &owner, range, force) {
+                        Ok(Some(read)) => read,
+                        result if entries.is_empty() => return result,
+                        Ok(None) | Err(_) => break,
+                    };
+                    bytes += read.iter().map(QueueEntry::memory_bytes).sum::<usize>();
+                    unread.insert(read.into_iter())
+                }
+            };
+            match read.find(|entry| entry.seq >= link.position) {
+                Some(entry) if entry.seq == link.position => {
+                    entries.push(link.options.entry(*seq, entry));
+                }
+                Some(_) | None => break,
+            }
+        }
+        Ok(Some(entries))
     }
 
     pub fn is_budget_spent(&self) -> bool {
@@ -99,41 +137,6 @@ impl Fetch {
 }
 
 impl Fetch {
-    /// A connection's read of the first of these entries, and of the next ones within `bytes_max`.
-    /// It ends before an entry that is in memory.
-    pub(crate) fn for_connection<'a>(
-        slots: impl Iterator<Item = Cow<'a, Slot>>,
-        bytes_max: usize,
-        by_ms: i64,
-        disk: &DiskReader,
-        owner: QueueOwner,
-    ) -> Option<Self> {
-        let mut slots = slots.peekable();
-        let unwritten = slots.peek()?.reference().cloned().map(Box::new);
-        let mut stubs = slots.take_while(|slot| slot.is_stub()).map(|slot| {
-            let bytes = usize::try_from(slot.bytes()).unwrap_or(usize::MAX);
-            (slot.seq(), bytes)
-        });
-        let (first, mut bytes) = stubs.next()?;
-        let mut last = first;
-        for (seq, more) in stubs {
-            if bytes.saturating_add(more) > bytes_max {
-                break;
-            }
-            bytes += more;
-            last = seq;
-        }
-        Some(Self {
-            disk: disk.for_connection(),
-            owner,
-            first,
-            last,
-            by_ms,
-            bytes,
-            unwritten,
-        })
-    }
-
     pub fn size_bytes(&self) -> usize {
         self.bytes
     }
@@ -143,57 +146,99 @@ impl Fetch {
     }
 }
 
-impl QueueRead {
-    /// Up to `max` entries with `seq > after`, on a clock that is `by_ms` ahead of the shard's.
-    pub(crate) fn of(
-        queue: &Queue,
-        (after, max): (u64, usize),
-        by_ms: i64,
-        disk: Option<&DiskReader>,
-        owner: impl FnOnce() -> QueueOwner,
-    ) -> Self {
-        let found: Vec<Found> = queue
-            .after(after, max)
-            .map(|slot| Found::of(&slot, by_ms))
-            .collect();
-        let mut stubs = found
-            .iter()
-            .skip_while(|found| found.entry.is_some())
-            .take_while(|found| found.entry.is_none());
-        let fetch = stubs.next().and_then(|first| {
-            let last = stubs.last().map_or(first.seq, |last| last.seq);
-            let slot = queue.entries.by_seq(first.seq)?;
-            Some(Fetch {
-                disk: disk?.clone(),
-                owner: owner(),
-                first: first.seq,
-                last,
-                by_ms,
-                bytes: 0,
-                unwritten: slot.reference().cloned().map(Box::new),
-            })
-        });
-        Self {
-            queue: queue.id.number(),
-            found,
-            fetch,
-        }
-    }
+/// What reads of a shard's queues need beside the entries.
+#[derive(Clone, Copy)]
+pub(crate) struct QueueReader<'a> {
+    pub backlogs: &'a Backlogs,
+    pub disk: Option<&'a DiskReader>,
+    /// How far the reader's clock is ahead of the shard's.
+    pub by_ms: i64,
 }
 
-impl Found {
-    fn of(slot: &Slot, by_ms: i64) -> Self {
-        let expires_at_ms = slot.expires_at_ms().map(|at_ms| shift(at_ms, by_ms));
-        Self {
-            seq: slot.seq(),
-            expires_at_ms,
-            entry: slot.entry().map(|entry| shifted_entry(entry, by_ms)),
+impl QueueReader<'_> {
+    /// The caller sets `QueueRead::queue`.
+    pub(crate) fn read<'a>(
+        self,
+        slots: impl Iterator<Item = Cow<'a, Slot>>,
+        owner: impl FnOnce() -> QueueOwner,
+    ) -> QueueRead {
+        let mut stubs = Vec::new();
+        let mut is_first_run = true;
+        let found = slots.map(|slot| {
+            let found = Found {
+                seq: slot.seq(),
+                expires_at_ms: slot.expires_at_ms().map(|at_ms| shift(at_ms, self.by_ms)),
+                entry: (self.backlogs.entry(&slot)).map(|it| shifted_entry(it, self.by_ms)),
+            };
+            is_first_run &= found.entry.is_none() || stubs.is_empty();
+            if is_first_run && found.entry.is_none() {
+                stubs.push(slot);
+            }
+            found
+        });
+        let found = found.collect();
+        let fetch = self.fetch(stubs.into_iter(), usize::MAX, owner);
+        QueueRead {
+            queue: 0,
+            found,
+            fetch: fetch.map(|fetch| Fetch { bytes: 0, ..fetch }),
         }
+    }
+
+    /// A connection's read of the first of these entries, and of the next ones within `bytes_max`.
+    /// It ends before an entry that is in memory.
+    pub(crate) fn for_connection<'a>(
+        self,
+        slots: impl Iterator<Item = Cow<'a, Slot>>,
+        bytes_max: usize,
+        owner: QueueOwner,
+    ) -> Option<Fetch> {
+        let stubs = slots.take_while(|slot| self.backlogs.entry(slot).is_none());
+        let fetch = self.fetch(stubs, bytes_max, || owner)?;
+        Some(Fetch {
+            disk: fetch.disk.for_connection(),
+            ..fetch
+        })
+    }
+
+    /// The read of entries that are on disk. They are all linked or all not.
+    pub(crate) fn fetch<'a>(
+        self,
+        mut stubs: impl Iterator<Item = Cow<'a, Slot>>,
+        bytes_max: usize,
+        owner: impl FnOnce() -> QueueOwner,
+    ) -> Option<Fetch> {
+        let size = |slot: &Slot| usize::try_from(slot.bytes()).unwrap_or(usize::MAX);
+        let first = stubs.next()?;
+        let unwritten = match first.link() {
+            Some(link) => (self.backlogs.source(link)?.reference())
+                .map(|(entry, id)| (link.options.entry(first.seq(), entry.clone()), *id)),
+            None => first.reference().cloned(),
+        };
+        let mut fetch = Fetch {
+            disk: self.disk?.clone(),
+            owner: owner(),
+            first: first.seq(),
+            last: first.seq(),
+            by_ms: self.by_ms,
+            bytes: size(&first),
+            unwritten: unwritten.map(Box::new),
+            links: Vec::from_iter(first.link().map(|link| (first.seq(), link))),
+        };
+        for slot in stubs.take_while(|slot| slot.link().is_some() == first.link().is_some()) {
+            if fetch.bytes.saturating_add(size(&slot)) > bytes_max {
+                break;
+            }
+            fetch.bytes += size(&slot);
+            fetch.last = slot.seq();
+            (fetch.links).extend(slot.link().map(|link| (slot.seq(), link)));
+        }
+        Some(fetch)
     }
 }
 
 /// Completes the entry of `Slot::reference`. `None` if its payload was deleted meanwhile.
-pub(crate) fn fetch_unwritten(
+fn fetch_unwritten(
     disk: &DiskReader,
     (entry, id): &(QueueEntry, PayloadId),
 ) -> Result<Option<QueueEntry>, ReadError> {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use super::cursor::Link;
 use super::limits::{Bounds, StoredLimits};
 use super::on_disk::ReadAhead;
 use super::queue::{Pushed, Queue, QueueHead};
@@ -30,6 +31,10 @@ pub(crate) struct Queues {
     pub nearly_full: Option<QueueOwner>,
     pub tenants: TenantEntries,
     pub removed: RemovedQueues,
+    /// The queues that the current command has left with `Queue::needs_filling`.
+    pub to_fill: Vec<QueueOwner>,
+    /// The links that it has ended.
+    pub unlinked: Vec<Link>,
     entry_count: usize,
     footprint: u64,
     /// The large queues, by `Size::class`.
@@ -43,14 +48,17 @@ struct Size {
     footprint: u64,
     /// The four highest bits of the bytes of a large queue, which seldom change. Otherwise 0.
     class: u64,
+    needs_filling: bool,
 }
 
 impl Size {
     #[inline]
     fn of(queue: &Queue) -> Self {
-        let bytes = queue.bytes();
+        // The entries of a backlog count for the sessions that have them unread.
+        let bytes = u64::from(!queue.is_backlog) * queue.bytes();
         Self {
-            entries: queue.len(),
+            entries: usize::from(!queue.is_backlog) * queue.len(),
+            needs_filling: queue.needs_filling(),
             footprint: queue.footprint(),
             class: if bytes < LARGE_BYTES {
                 0
@@ -107,6 +115,9 @@ impl Queues {
     fn resize(&mut self, owner: impl Fn() -> QueueOwner, before: Size, after: Size) {
         self.entry_count = self.entry_count + after.entries - before.entries;
         self.footprint = self.footprint + after.footprint - before.footprint;
+        if after.needs_filling && !before.needs_filling {
+            self.to_fill.push(owner());
+        }
         if before.class != after.class {
             self.large.remove(&(before.class, owner()));
             if after.class > 0 {
@@ -193,6 +204,7 @@ impl Queues {
     fn release(&mut self, slot: &Slot, payloads: &mut PayloadStore) {
         payloads.release(slot.stored());
         self.tenants.release(slot);
+        self.unlinked.extend(slot.link());
     }
 
     /// Forgets a queue whose owner was removed. With `end_seq`, its written entries are left to
@@ -216,10 +228,12 @@ impl Queues {
             }
             return;
         };
+        // A link must end on all replicas at once.
+        let mut seqs: Vec<u64> = queue.links().map(|(seq, _)| seq).collect();
         let entries = &mut queue.entries;
         let unwritten = entries.starting_at(entries.first_unwritten());
-        let unwritten: Vec<u64> = unwritten.map(|slot| slot.seq()).collect();
-        for slot in unwritten.into_iter().filter_map(|seq| entries.remove(seq)) {
+        seqs.extend(unwritten.map(|slot| slot.seq()));
+        for slot in seqs.into_iter().filter_map(|seq| entries.remove(seq)) {
             self.forget_entry(owner, &slot, dirty, payloads);
         }
         self.removed.add(owner.clone(), end_seq, queue.entries);

@@ -6,10 +6,13 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
+use super::cursor::{DeliveryOptions, Link};
 use super::packed::Stub;
 use crate::mqtt::{Message, QoS, SubscriptionIds};
 use crate::replica::payloads::{Budget, PayloadCharge, PayloadStore, StoredAs, StoredEntry};
-use crate::replica::records::{PayloadId, SUMMARY};
+use crate::replica::records::{
+    PayloadId, RecordError, SUMMARY, damaged, decode_linked, encode_linked,
+};
 use crate::signal::DropReason;
 
 /// A queued message as it is stored.
@@ -98,6 +101,8 @@ enum Rest {
     Whole(Box<Whole>),
     /// An unwritten entry whose message lacks this payload, which is on disk.
     Referring(Box<(QueueEntry, PayloadId)>),
+    /// The message is in a backlog, and may expire at this time.
+    Linked(Box<(Link, Option<u64>)>),
 }
 
 /// The highest sequence number, enough for a billion entries per second for 36 years. Records with
@@ -177,7 +182,7 @@ impl Slot {
     pub(crate) fn reference(&self) -> Option<&(QueueEntry, PayloadId)> {
         match self.rest.as_deref()? {
             Rest::Referring(reference) => Some(reference),
-            Rest::Expires(_) | Rest::Plain(..) | Rest::Whole(_) => None,
+            Rest::Expires(_) | Rest::Plain(..) | Rest::Whole(_) | Rest::Linked(_) => None,
         }
     }
 
@@ -205,8 +210,7 @@ impl Slot {
         };
         let facts = u64::from(facts);
         let bytes = u32::from_be_bytes([a, b, c, d]);
-        let is_valid = facts & !(QOS | RETAINED_ORIGIN) == HAS_MESSAGE && facts & QOS != QOS;
-        is_valid.then(|| Self {
+        are_facts_of_message(facts).then(|| Self {
             packed: (seq << FACT_BITS) | facts,
             bytes,
             stored_as: StoredAs::UNWRITTEN,
@@ -220,9 +224,10 @@ impl Slot {
         u64::from(self.bytes)
     }
 
+    /// What the entry holds itself, which is nothing if it is linked.
     pub(crate) fn stored(&self) -> StoredEntry {
         StoredEntry {
-            bytes: self.bytes(),
+            bytes: u64::from(self.link().is_none()) * self.bytes(),
             stored_as: self.stored_as,
         }
     }
@@ -234,7 +239,7 @@ impl Slot {
             StoredAs::UNWRITTEN,
             "an entry's message is written once"
         );
-        self.stored_as = payloads.entry_written(self.bytes(), id);
+        self.stored_as = payloads.entry_written(self.stored().bytes, id);
     }
 
     /// Whether the entry has a record on disk.
@@ -267,6 +272,7 @@ impl Slot {
             Rest::Plain(message, _) => message.expires_at_ms(),
             Rest::Whole(whole) => expiry_of(&whole.entry),
             Rest::Referring(reference) => expiry_of(&reference.0),
+            Rest::Linked(linked) => linked.1,
         }
     }
 
@@ -278,7 +284,7 @@ impl Slot {
     /// The message, where it is in memory.
     pub(crate) fn message(&self) -> Option<&Arc<Message>> {
         match self.rest.as_deref()? {
-            Rest::Expires(_) | Rest::Referring(_) => None,
+            Rest::Expires(_) | Rest::Referring(_) | Rest::Linked(_) => None,
             Rest::Plain(message, _) => Some(message),
             Rest::Whole(whole) => whole.entry.message.as_ref(),
         }
@@ -293,7 +299,7 @@ impl Slot {
                 message: Some(Arc::clone(message)),
                 ..self.without_message()
             }),
-            Some(Rest::Expires(_) | Rest::Referring(_)) | None => {
+            Some(Rest::Expires(_) | Rest::Referring(_) | Rest::Linked(_)) | None => {
                 (!self.has_message()).then(|| self.without_message())
             }
         }
@@ -302,7 +308,7 @@ impl Slot {
     /// Takes the message, if it is in memory.
     pub(crate) fn into_message(self) -> Option<Arc<Message>> {
         match *self.rest? {
-            Rest::Expires(_) | Rest::Referring(_) => None,
+            Rest::Expires(_) | Rest::Referring(_) | Rest::Linked(_) => None,
             Rest::Plain(message, _) => Some(message),
             Rest::Whole(whole) => whole.entry.message,
         }
@@ -327,7 +333,11 @@ impl Slot {
 
     /// Whether the entry is written, and `stub` has all that is in memory of it.
     pub(super) fn can_pack(&self) -> bool {
-        self.is_written() && matches!(self.rest.as_deref(), None | Some(Rest::Expires(_)))
+        self.is_written()
+            && matches!(
+                self.rest.as_deref(),
+                None | Some(Rest::Expires(_) | Rest::Linked(_))
+            )
     }
 
     pub(super) fn stub(&self) -> Stub {
@@ -338,6 +348,7 @@ impl Slot {
             expires_at_ms: self.expires_at_ms(),
             stored_as: self.stored_as,
             tenant: self.tenant,
+            link: self.link(),
         }
     }
 
@@ -360,6 +371,7 @@ impl Slot {
     /// Drops the in-memory copy of a written message.
     pub(crate) fn evict(&mut self) {
         match (self.expires_at_ms(), self.rest.as_deref_mut()) {
+            (_, Some(Rest::Linked(_))) => {}
             (Some(at_ms), Some(rest)) => *rest = Rest::Expires(at_ms),
             _ => self.rest = None,
         }
@@ -380,6 +392,84 @@ impl Slot {
     }
 }
 
+/// The value of a linked entry's record: the QoS and flags, the size, the expiry and the link.
+type LinkedRecord = (u8, u32, Option<u64>, Link);
+
+/// Entries of backlogs, and the entries of sessions that are linked to them.
+impl Slot {
+    #[inline]
+    pub(crate) fn link(&self) -> Option<Link> {
+        let Rest::Linked(linked) = self.rest.as_deref()? else {
+            return None;
+        };
+        Some(linked.0)
+    }
+
+    /// An unwritten entry with the same `seq` that is linked to this entry of a backlog.
+    pub(super) fn linked_by(&self, backlog: u64, options: DeliveryOptions) -> Self {
+        let qos = self.qos().min(options.qos_max());
+        let link = Link {
+            backlog,
+            position: self.seq(),
+            options,
+        };
+        Self {
+            packed: self.packed & !QOS | qos as u64,
+            bytes: self.bytes,
+            stored_as: StoredAs::UNWRITTEN,
+            tenant: 0,
+            rest: Some(Box::new(Rest::Linked(Box::new((
+                link,
+                self.expires_at_ms(),
+            ))))),
+        }
+    }
+
+    /// Renumbers an unwritten entry that is in no queue.
+    pub(crate) fn set_seq(&mut self, seq: u64) {
+        self.packed = (seq << FACT_BITS) | (self.packed & ((1 << FACT_BITS) - 1));
+        match self.rest.as_deref_mut() {
+            Some(Rest::Whole(whole)) => whole.entry.seq = seq,
+            Some(Rest::Referring(reference)) => reference.0.seq = seq,
+            Some(Rest::Expires(_) | Rest::Plain(..) | Rest::Linked(_)) | None => {}
+        }
+    }
+
+    /// The value of the entry's record, if it is linked.
+    pub(crate) fn linked_value(&self) -> Option<Vec<u8>> {
+        let link = self.link()?;
+        let record: LinkedRecord = (self.stub().facts, self.bytes, self.expires_at_ms(), link);
+        Some(encode_linked(&record))
+    }
+
+    /// Undoes `linked_value`. `None` for the record of any other entry.
+    pub(crate) fn from_linked_value(
+        seq: u64,
+        key: &[u8],
+        value: &[u8],
+    ) -> Result<Option<Self>, RecordError> {
+        let Some::<LinkedRecord>((facts, bytes, expires_at_ms, link)) = decode_linked(key, value)?
+        else {
+            return Ok(None);
+        };
+        if !are_facts_of_message(facts.into()) {
+            return Err(damaged(key, "its flags are invalid"));
+        }
+        Ok(Some(Self::from(Stub {
+            seq,
+            facts,
+            bytes,
+            expires_at_ms,
+            link: Some(link),
+            ..Stub::default()
+        })))
+    }
+}
+
+fn are_facts_of_message(facts: u64) -> bool {
+    facts & !(QOS | RETAINED_ORIGIN) == HAS_MESSAGE && facts & QOS != QOS
+}
+
 impl From<Stub> for Slot {
     fn from(stub: Stub) -> Self {
         Self {
@@ -387,7 +477,10 @@ impl From<Stub> for Slot {
             bytes: stub.bytes,
             stored_as: stub.stored_as,
             tenant: stub.tenant,
-            rest: stub.expires_at_ms.map(Rest::Expires).map(Box::new),
+            rest: match stub.link {
+                Some(link) => Some(Box::new(Rest::Linked(Box::new((link, stub.expires_at_ms))))),
+                None => stub.expires_at_ms.map(Rest::Expires).map(Box::new),
+            },
         }
     }
 }
@@ -409,8 +502,13 @@ fn qos_of(facts: u64) -> QoS {
 /// Ignores whether the message is in memory or on disk.
 impl PartialEq for Slot {
     fn eq(&self, other: &Self) -> bool {
-        (self.packed, self.bytes, self.expires_at_ms())
-            == (other.packed, other.bytes, other.expires_at_ms())
+        (self.packed, self.bytes, self.expires_at_ms(), self.link())
+            == (
+                other.packed,
+                other.bytes,
+                other.expires_at_ms(),
+                other.link(),
+            )
     }
 }
 

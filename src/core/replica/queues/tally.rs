@@ -10,6 +10,7 @@ use crate::mqtt::QoS;
 pub(crate) struct Tally {
     by_qos: [u32; 3],
     /// Entries of retained origin have their own limit, and count with no bytes.
+    pub retained: u32,
     pub bytes: u64,
 }
 
@@ -18,10 +19,21 @@ impl Tally {
     pub(crate) fn of(slot: &Slot) -> Self {
         let mut tally = Self::default();
         tally.by_qos[slot.qos() as usize] = slot.has_message().into();
-        if !slot.is_retained_origin() {
+        if slot.is_retained_origin() {
+            tally.retained = slot.has_message().into();
+        } else {
             tally.bytes = slot.bytes();
         }
         tally
+    }
+
+    /// The same messages, sent with at most this QoS.
+    #[inline]
+    pub(crate) fn with_qos_max(mut self, qos_max: QoS) -> Self {
+        for higher in qos_max as usize + 1..self.by_qos.len() {
+            self.by_qos[qos_max as usize] += std::mem::take(&mut self.by_qos[higher]);
+        }
+        self
     }
 
     pub(crate) fn messages(&self) -> usize {
@@ -41,6 +53,7 @@ impl AddAssign for Tally {
     #[inline]
     fn add_assign(&mut self, other: Self) {
         self.by_qos = std::array::from_fn(|qos| self.by_qos[qos] + other.by_qos[qos]);
+        self.retained += other.retained;
         self.bytes += other.bytes;
     }
 }
@@ -49,6 +62,7 @@ impl SubAssign for Tally {
     #[inline]
     fn sub_assign(&mut self, other: Self) {
         self.by_qos = std::array::from_fn(|qos| self.by_qos[qos] - other.by_qos[qos]);
+        self.retained -= other.retained;
         self.bytes -= other.bytes;
     }
 }

@@ -52,6 +52,8 @@ const FORMAT_VERSIONED: u8 = 5;
 /// precedes the record in another format; since cluster version 9. From version 10, the excess of a
 /// queue can have a `GracePeriod` in the same way.
 const FORMAT_PREFIXED: u8 = 6;
+/// The format of a session's queue entry whose message is in a backlog; since cluster version 12.
+const FORMAT_LINKED: u8 = 7;
 
 /// A record's reference to the payload store.
 #[derive(Debug, Clone, Copy)]
@@ -252,6 +254,26 @@ pub(crate) fn decode_inline<T: DeserializeOwned>(
 ) -> Result<Option<T>, RecordError> {
     value
         .strip_prefix(&[FORMAT_INLINE])
+        .map(|fields| decode_fields(key, fields))
+        .transpose()
+}
+
+pub(crate) fn encode_linked<T: Serialize>(fields: &T) -> Vec<u8> {
+    encode_after(vec![FORMAT_LINKED], fields)
+}
+
+/// Whether a queue entry's record has no message of its own.
+pub(crate) fn is_linked(value: &[u8]) -> bool {
+    value.first() == Some(&FORMAT_LINKED)
+}
+
+/// `None` if the record has another format.
+pub(crate) fn decode_linked<T: DeserializeOwned>(
+    key: &[u8],
+    value: &[u8],
+) -> Result<Option<T>, RecordError> {
+    value
+        .strip_prefix(&[FORMAT_LINKED])
         .map(|fields| decode_fields(key, fields))
         .transpose()
 }

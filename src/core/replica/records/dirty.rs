@@ -28,6 +28,7 @@ pub(crate) struct DirtyRecords {
     /// Queues whose head changed, and that may end with new entries.
     session_queues: HashSet<ByteString, RandomState>,
     group_queues: HashSet<GroupId, RandomState>,
+    backlog_queues: HashSet<u64, RandomState>,
     new_entries: usize,
     /// Entries that left their queue and have a record, and their number.
     removed: Vec<(QueueOwner, RangeInclusive<u64>)>,
@@ -79,7 +80,9 @@ impl DirtyRecords {
 
     pub(crate) fn queues(&self) -> impl Iterator<Item = QueueOwner> {
         let sessions = self.session_queues.iter().cloned().map(QueueOwner::Session);
-        sessions.chain(self.group_queues.iter().cloned().map(QueueOwner::Group))
+        let groups = self.group_queues.iter().cloned().map(QueueOwner::Group);
+        let backlogs = self.backlog_queues.iter().copied().map(QueueOwner::Backlog);
+        sessions.chain(groups).chain(backlogs)
     }
 
     /// The written entries that left their queue, by queue and in order. A new queue can have their
@@ -104,7 +107,8 @@ impl DirtyRecords {
         let listed = self.keys.len()
             + self.sessions.len()
             + self.session_queues.len()
-            + self.group_queues.len();
+            + self.group_queues.len()
+            + self.backlog_queues.len();
         let records = listed + self.new_entries + self.removed_entries;
         Unwritten {
             records,
@@ -122,6 +126,8 @@ impl DirtyRecords {
         self.session_queues.shrink_to(RESERVED_MAX);
         self.group_queues.clear();
         self.group_queues.shrink_to(RESERVED_MAX);
+        self.backlog_queues.clear();
+        self.backlog_queues.shrink_to(RESERVED_MAX);
         self.new_entries = 0;
         self.removed = Vec::new();
         self.removed_entries = 0;
@@ -185,6 +191,16 @@ impl DirtyRecords {
         if !self.group_queues.contains(group) {
             self.group_queues.insert(group.clone());
         }
+    }
+
+    /// Like `session_queue`, for a backlog.
+    pub(crate) fn backlog_queue(&mut self, id: u64) {
+        self.backlog_queues.insert(id);
+    }
+
+    pub(crate) fn backlog_gone(&mut self, id: u64) {
+        self.backlog_queues.remove(&id);
+        self.gone(RecordKey::Backlog(id));
     }
 
     /// Counts an entry that was appended to a listed queue.

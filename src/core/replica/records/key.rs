@@ -30,6 +30,9 @@ pub enum QueueOwner {
     /// A session or a durable consumer, by client id.
     Session(ByteString),
     Group(GroupId),
+    /// A backlog, by its id; since cluster version 12. Reads of `State` never return one, because its
+    /// entries count for the sessions that have them unread.
+    Backlog(u64),
 }
 
 /// A record of a connector.
@@ -69,6 +72,12 @@ pub(crate) enum RecordKey {
     Shortage,
     /// See `queues::removed`; since cluster version 12. It sorts before the entries.
     Removed(QueueOwner),
+    /// See `queues::backlog`. This and the next two exist since cluster version 12, and sort before
+    /// the sessions.
+    BacklogCounter,
+    Backlog(u64),
+    /// The cursors of a session.
+    Cursors(ByteString),
     Session(ByteString),
     QueueHead(ByteString),
     Subscription(ByteString, SubscriptionFilter),
@@ -155,6 +164,10 @@ const EXCESS_MAX: u8 = 0x06;
 const SHORTAGE: u8 = 0x07;
 const REMOVED_SESSION: u8 = 0x08;
 const REMOVED_GROUP: u8 = 0x09;
+const BACKLOG_COUNTER: u8 = 0x0A;
+const BACKLOG: u8 = 0x0B;
+const BACKLOG_ENTRY: u8 = 0x0C;
+const CURSORS: u8 = 0x0D;
 const SESSION: u8 = 0x10;
 const QUEUE_HEAD: u8 = 0x11;
 const SUBSCRIPTION: u8 = 0x12;
@@ -201,7 +214,10 @@ const ACCESS_MERGED: u8 = 3;
 
 /// Whether a key belongs to a queue entry.
 pub fn is_queue_entry(key: &[u8]) -> bool {
-    matches!(key.first(), Some(&SESSION_ENTRY | &GROUP_ENTRY))
+    matches!(
+        key.first(),
+        Some(&SESSION_ENTRY | &GROUP_ENTRY | &BACKLOG_ENTRY)
+    )
 }
 
 impl QueueOwner {
@@ -210,6 +226,8 @@ impl QueueOwner {
         match self {
             Self::Session(client) => Receiver::Client(client.clone()),
             Self::Group(group) => Receiver::SharedSubscription(group.full()),
+            // Its sessions report their losses themselves.
+            Self::Backlog(id) => Receiver::Consumer(format!("backlog-{id}").into()),
         }
     }
 
@@ -218,6 +236,7 @@ impl QueueOwner {
         match self {
             Self::Session(client) => RecordKey::QueueHead(client.clone()),
             Self::Group(group) => RecordKey::Group(group.clone()),
+            Self::Backlog(id) => RecordKey::Backlog(*id),
         }
     }
 
@@ -225,6 +244,7 @@ impl QueueOwner {
     pub(crate) fn entry_key(&self, seq: u64) -> Vec<u8> {
         match self {
             Self::Session(client) => joined(SESSION_ENTRY, &[client.as_ref(), &seq.to_be_bytes()]),
+            Self::Backlog(id) => joined(BACKLOG_ENTRY, &[&id.to_be_bytes(), &seq.to_be_bytes()]),
             Self::Group(GroupId { share, filter }) => joined(
                 GROUP_ENTRY,
                 &[
@@ -262,6 +282,12 @@ impl RecordKey {
                 REMOVED_GROUP,
                 &[&length(share), share.as_ref(), filter.as_ref()],
             ),
+            Self::BacklogCounter => vec![BACKLOG_COUNTER],
+            // A backlog has no excess, and is never removed with entries.
+            Self::Backlog(id)
+            | Self::Excess(QueueOwner::Backlog(id))
+            | Self::Removed(QueueOwner::Backlog(id)) => joined(BACKLOG, &[&id.to_be_bytes()]),
+            Self::Cursors(client) => joined(CURSORS, &[client.as_ref()]),
             Self::Session(client) => joined(SESSION, &[client.as_ref()]),
             Self::QueueHead(client) => joined(QUEUE_HEAD, &[client.as_ref()]),
             Self::Subscription(client, SubscriptionFilter { share, filter }) => {
@@ -356,9 +382,10 @@ impl RecordKey {
             RULES if rest.is_empty() => Self::Rules,
             EXCESS_MAX if rest.is_empty() => Self::ExcessMax,
             SHORTAGE if rest.is_empty() => Self::Shortage,
+            BACKLOG_COUNTER if rest.is_empty() => Self::BacklogCounter,
             CHECKS_ALL_WILLS if rest.is_empty() => Self::ChecksAllWills,
             HEAD | LIMITS | CHECKS_ALL_WILLS | RULES | EXCESS_MAX | SHORTAGE | MEMBER_WAIT
-            | FIRST_GROUP_SEQ => {
+            | FIRST_GROUP_SEQ | BACKLOG_COUNTER => {
                 return Err("the key is too long");
             }
             PAYLOAD_PART => {
@@ -439,6 +466,13 @@ impl RecordKey {
             }),
             SESSION_EXCESS => Self::Excess(QueueOwner::Session(name(rest)?)),
             GROUP_EXCESS => Self::Excess(QueueOwner::Group(group(rest)?)),
+            BACKLOG => Self::Backlog(u64::from_be_bytes(number(rest)?)),
+            BACKLOG_ENTRY => {
+                let (id, seq) = rest.split_last_chunk().ok_or(SHORT)?;
+                let id = u64::from_be_bytes(number(id)?);
+                Self::Entry(QueueOwner::Backlog(id), u64::from_be_bytes(*seq))
+            }
+            CURSORS => Self::Cursors(name(rest)?),
             REMOVED_SESSION => Self::Removed(QueueOwner::Session(name(rest)?)),
             REMOVED_GROUP => Self::Removed(QueueOwner::Group(group(rest)?)),
             HELD => Self::Held(group(rest)?),

@@ -16,9 +16,9 @@ pub use payload_id::PayloadDigest;
 pub use stored::{ReadError, StoredRecords};
 
 pub(super) use codec::{
-    PART_HEAD_BYTES, RecordEncoder, Reference, damaged, decode, decode_inline, decode_part,
-    decode_versioned, decode_with_reference, encode, encode_part, encode_referring, encoded_len,
-    split_prefix,
+    PART_HEAD_BYTES, RecordEncoder, Reference, damaged, decode, decode_inline, decode_linked,
+    decode_part, decode_versioned, decode_with_reference, encode, encode_linked, encode_part,
+    encode_referring, encoded_len, is_linked, split_prefix,
 };
 pub(super) use dirty::DirtyRecords;
 pub(super) use key::{

@@ -80,6 +80,11 @@ impl StoredSession {
         window_len(self.window)
     }
 
+    /// The `seq` that a message would be sent with if it were queued now.
+    pub fn end_seq(&self) -> u64 {
+        self.queue_head.next_seq + self.queue.unread_len() as u64
+    }
+
     /// The memory of the session without its queue. It visits all subscriptions.
     pub(super) fn footprint(&self) -> Footprint {
         Footprint {

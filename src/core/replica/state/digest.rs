@@ -13,7 +13,9 @@ use crate::replica::format::EventReader;
 use crate::replica::message::with_payload;
 use crate::replica::outbox::message_of_event_mut;
 use crate::replica::queues::QueueEntry;
-use crate::replica::records::{PayloadId, ReadError, RecordKey, decode_with_reference, encode};
+use crate::replica::records::{
+    PayloadId, ReadError, RecordKey, decode_with_reference, encode, is_linked,
+};
 
 impl State {
     /// A digest of the replicated state, equal on all nodes at the same applied index, wherever
@@ -28,7 +30,7 @@ impl State {
             let record = (&key[..], &value[..]);
             let value = match RecordKey::decode(&key) {
                 Ok(RecordKey::PayloadPart(id, _)) if !self.payloads.is_uploading(id) => continue,
-                Ok(RecordKey::Entry(..)) => self.canonical(
+                Ok(RecordKey::Entry(..)) if !is_linked(&value) => self.canonical(
                     record,
                     &mut payloads,
                     |entry: &mut QueueEntry| entry.message.as_mut(),

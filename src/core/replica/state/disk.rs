@@ -79,6 +79,10 @@ impl State {
         owner: &QueueOwner,
         slot: Slot,
     ) -> Option<(Arc<Message>, Option<PayloadId>)> {
+        if let Some(link) = slot.link() {
+            let source = self.sessions.backlogs.source(link)?.into_owned();
+            return self.header_of_taken(&QueueOwner::Backlog(link.backlog), source);
+        }
         if !slot.is_stub() {
             return Some((slot.into_message()?, None));
         }

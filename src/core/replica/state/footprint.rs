@@ -34,7 +34,10 @@ impl State {
             subscriptions: self.waits.footprint + self.retained.cursors_footprint,
             wills: self.sessions.due_wills.footprint,
             retained: self.retained.footprint + self.retained.copies.footprint(),
-            queues: self.queues.footprint() + self.groups.footprint + self.excesses.footprint(),
+            queues: self.queues.footprint()
+                + self.sessions.backlogs.footprint()
+                + self.groups.footprint
+                + self.excesses.footprint(),
             users: self.access.bytes() as u64,
             channels: self.channel_memory_bytes() + self.channels.staged.bytes as u64,
         };

@@ -159,9 +159,11 @@ fn filters(count: usize, shape: &str) -> Store {
 
 fn queue(entries: usize, expiry_s: Option<u32>, payload_bytes: usize) -> Store {
     offline(move |bench, client| {
-        for _ in 0..entries {
-            let message =
-                expiring("t", expiry_s, bench.now_ms).detached_with(vec![0; payload_bytes].into());
+        for number in 0..entries {
+            // Entries of one size pack better than is usual.
+            let topic = "t".repeat(1 + number % 3);
+            let message = expiring(&topic, expiry_s, bench.now_ms)
+                .detached_with(vec![0; payload_bytes].into());
             bench.enqueue(client, &Arc::new(message));
         }
     })

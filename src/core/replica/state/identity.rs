@@ -35,6 +35,7 @@ impl State {
                 self.groups.get(group)?;
                 self.groups.epochs.get(group).copied().unwrap_or(0)
             }
+            Subject::Backlog(id) => self.sessions.backlogs.get(*id).map(|_| *id)?,
             Subject::Channel(key) => self.channels.find(key)?.0,
         })
     }

@@ -69,6 +69,13 @@ impl State {
                 self.owner(key, &client)?.received.insert(packet_id);
             }
             RecordKey::Entry(owner, seq) => self.load_entry(owner, seq, key, value)?,
+            RecordKey::BacklogCounter => {
+                let number = decode(key, value)?;
+                check_seq(key, u64::saturating_mul(number, 8))?;
+                self.sessions.backlogs.last_number = number;
+            }
+            RecordKey::Backlog(id) => self.sessions.backlogs.load(id, decode(key, value)?),
+            RecordKey::Cursors(client) => self.load_cursors(client, key, value)?,
             RecordKey::Removed(owner) => {
                 let end_seq = decode(key, value)?;
                 check_seq(key, end_seq)?;
@@ -243,14 +250,25 @@ impl State {
             let missing = match owner {
                 QueueOwner::Session(_) => "its session is missing",
                 QueueOwner::Group(_) => "its group is missing",
+                QueueOwner::Backlog(_) => "its backlog is missing",
             };
             let queue = self.queue_of(&owner).ok_or_else(|| damaged(key, missing))?;
             check_order(queue, key, seq)?;
         }
         let mut slot = self.load_slot(key, value, seq)?;
-        if let QueueOwner::Session(client) = &owner
-            && let Some(tenant) = tenant::of_key(client)
-        {
+        let backlogs = &mut self.sessions.backlogs;
+        if let Some(link) = slot.link() {
+            if backlogs.source(link).is_none() || !matches!(owner, QueueOwner::Session(_)) {
+                return Err(damaged(key, "its message is missing in its backlog"));
+            }
+            backlogs.add_link(link);
+        }
+        let tenant = match &owner {
+            QueueOwner::Session(client) => tenant::of_key(client),
+            QueueOwner::Group(_) => None,
+            QueueOwner::Backlog(id) => backlogs.get(*id).and_then(|it| it.name.tenant.as_deref()),
+        };
+        if let Some(tenant) = tenant {
             self.queues.tenants.charge(tenant, &mut slot);
         }
         if is_removed {
@@ -431,6 +449,7 @@ impl State {
         }
         self.due = DueTimes::default();
         self.sessions.finish_load(&mut self.due);
+        self.attach_cursors();
         self.queues
             .finish_load(all_queues(&self.sessions, &self.groups), &mut self.due);
         self.retained.finish_load(&mut self.due);
@@ -467,6 +486,8 @@ impl State {
             Slot::from_summary(seq, value).filter(|_| self.disk.is_some())
         {
             (stub, None)
+        } else if let Some(linked) = Slot::from_linked_value(seq, key, value)? {
+            (linked, None)
         } else if self.disk.is_some() {
             let (entry, reference) = decode_entry(key, value)?;
             let bytes = match reference {
@@ -492,7 +513,7 @@ impl State {
         if slot.seq() != seq {
             return Err(damaged(key, "its sequence number does not match the key"));
         }
-        self.payloads.entry_added(slot.bytes());
+        self.payloads.entry_added(slot.stored().bytes);
         slot.set_written(id, &mut self.payloads);
         Ok(slot)
     }

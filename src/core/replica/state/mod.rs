@@ -2,6 +2,7 @@
 //! only through `apply`.
 
 mod assigned;
+mod backlogs;
 mod channels;
 mod copies;
 mod digest;
@@ -55,7 +56,7 @@ use crate::replica::message::{shift, shifted};
 use crate::replica::outbox::{Outbox, OutboxEvent};
 use crate::replica::payloads::{DiskReader, PayloadStore};
 use crate::replica::presence::PresenceLog;
-use crate::replica::queues::{Excesses, Group, Groups, NewEntries, Queue, Queues, Waits};
+use crate::replica::queues::{Cursor, Excesses, Group, Groups, NewEntries, Queue, Queues, Waits};
 use crate::replica::records::{DirtyRecords, Position, QueueOwner, ReadError};
 use crate::replica::retained::RetainedStore;
 use crate::replica::retained::cursor::{RetainedCursor, RetainedRange};
@@ -115,6 +116,7 @@ pub struct State {
     pub(super) has_restored: bool,
     /// The queue whose entries are being loaded.
     loading: Option<QueueOwner>,
+    loaded_cursors: Vec<(ByteString, Vec<Cursor>)>,
     /// Empty after `finish_load`.
     event_reader: EventReader,
     failure: OnceLock<ReadError>,
@@ -183,6 +185,7 @@ impl State {
             disconnected: Vec::new(),
             has_restored: false,
             loading: None,
+            loaded_cursors: Vec::new(),
             event_reader: EventReader::default(),
             failure: OnceLock::new(),
             lost_at_load: Vec::new(),
@@ -661,6 +664,7 @@ pub(super) fn queue_mut<'a>(
     match owner {
         QueueOwner::Session(client) => sessions.get_mut(client).map(|session| &mut *session.queue),
         QueueOwner::Group(group) => groups.get_mut(group).map(|group| &mut group.queue),
+        QueueOwner::Backlog(id) => sessions.backlogs.get_mut(*id).map(|it| &mut it.queue),
     }
 }
 
@@ -669,11 +673,12 @@ fn all_queues<'a>(
     sessions: &'a Sessions,
     groups: &'a Groups,
 ) -> impl Iterator<Item = (QueueOwner, &'a Queue)> {
+    let backlogs = (sessions.backlogs.iter()).map(|(id, it)| (QueueOwner::Backlog(id), &it.queue));
     let sessions = sessions
         .table
         .unordered()
         .map(|session| (QueueOwner::Session(session.client.clone()), &*session.queue));
-    sessions.chain(
+    sessions.chain(backlogs).chain(
         groups
             .by_id
             .iter()

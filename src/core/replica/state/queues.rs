@@ -11,8 +11,8 @@ use crate::replica::message::shift;
 use crate::replica::payloads::StoredPayload;
 use crate::replica::queues::returned::ReturnedEntry;
 use crate::replica::queues::{
-    AHEAD_ENTRY_BYTES_MAX, Fetch, Held, Queue, QueueEntry, QueueHead, QueueRead, READ_ENTRIES_MAX,
-    RETAINED_ORIGIN_MAX, Slot, StoredLimits, fetch_entries, fetch_unwritten,
+    AHEAD_ENTRY_BYTES_MAX, Fetch, Held, Queue, QueueEntry, QueueHead, QueueRead, QueueReader,
+    READ_ENTRIES_MAX, RETAINED_ORIGIN_MAX, Slot, StoredLimits,
 };
 use crate::replica::records::QueueOwner;
 use crate::replica::retained::UnconfirmedValue;
@@ -21,7 +21,19 @@ use crate::tenant::Usage;
 
 impl State {
     pub(crate) fn queue_of(&self, owner: &QueueOwner) -> Option<&Queue> {
-        self.queue_and_head(owner).map(|(queue, _)| queue)
+        match owner {
+            QueueOwner::Session(client) => Some(&self.sessions.get(client)?.queue),
+            QueueOwner::Group(group) => Some(&self.groups.get(group)?.queue),
+            QueueOwner::Backlog(id) => Some(&self.sessions.backlogs.get(*id)?.queue),
+        }
+    }
+
+    pub(super) fn reader(&self) -> QueueReader<'_> {
+        QueueReader {
+            backlogs: &self.sessions.backlogs,
+            disk: self.disk.as_ref(),
+            by_ms: self.to_local_ms(),
+        }
     }
 
     /// How many more messages a session's queue accepts. `None` if there is no such queue, or if it
@@ -132,10 +144,11 @@ impl State {
     /// The owner of the queue that most recently became nearly full since the last call: a client
     /// id or `$share/<name>/<filter>`.
     pub fn take_nearly_full(&mut self) -> Option<ByteString> {
-        self.queues.nearly_full.take().map(|owner| match owner {
-            QueueOwner::Session(client) => client,
-            QueueOwner::Group(group) => group.full(),
-        })
+        match self.queues.nearly_full.take()? {
+            QueueOwner::Session(client) => Some(client),
+            QueueOwner::Group(group) => Some(group.full()),
+            QueueOwner::Backlog(_) => None,
+        }
     }
 
     /// `None` until a node has set them, which needs cluster version 5.
@@ -270,13 +283,8 @@ impl State {
         let Some(session) = self.sessions.get(client) else {
             return QueueRead::default();
         };
-        let read = QueueRead::of(
-            &session.queue,
-            (after, max),
-            self.to_local_ms(),
-            self.disk.as_ref(),
-            || QueueOwner::Session(session.client.clone()),
-        );
+        let owner = || QueueOwner::Session(session.client.clone());
+        let read = self.reader().read(session.queue.after(after, max), owner);
         QueueRead {
             queue: session.queue.number(),
             ..read
@@ -291,9 +299,8 @@ impl State {
         (after, max): (u64, usize),
         bytes_max: usize,
     ) -> Option<Fetch> {
-        let slots = self.queue_of_owner(&owner)?.after(after, max);
-        let disk = self.disk.as_ref()?;
-        Fetch::for_connection(slots, bytes_max, self.to_local_ms(), disk, owner)
+        let slots = self.queue_of(&owner)?.after(after, max);
+        self.reader().for_connection(slots, bytes_max, owner)
     }
 
     /// Like `fetch_after`, for the small entries of a session's queue, if the queue still has this
@@ -309,27 +316,20 @@ impl State {
             .get(client)
             .filter(|session| session.queue.number() == queue)?;
         let slots = session.queue.after(after, READ_ENTRIES_MAX);
-        Fetch::for_connection(
+        self.reader().for_connection(
             slots.take_while(|slot| slot.bytes() <= AHEAD_ENTRY_BYTES_MAX),
             bytes_max,
-            self.to_local_ms(),
-            self.disk.as_ref()?,
             QueueOwner::Session(session.client.clone()),
         )
     }
 
     /// The payload of an entry, if it can be read from disk in ranges.
     pub fn stored_payload(&self, owner: &QueueOwner, seq: u64) -> Option<StoredPayload> {
-        let queue = self.queue_of_owner(owner)?;
-        let slot = queue.entries.by_seq(seq)?;
-        self.payloads.on_disk(slot.stored(), self.disk.as_ref()?)
-    }
-
-    fn queue_of_owner(&self, owner: &QueueOwner) -> Option<&Queue> {
-        match owner {
-            QueueOwner::Session(client) => Some(&self.sessions.get(client)?.queue),
-            QueueOwner::Group(group) => Some(&self.groups.get(group)?.queue),
+        let mut slot = self.slot(owner, seq)?;
+        if let Some(link) = slot.link() {
+            slot = self.sessions.backlogs.source(link)?;
         }
+        self.payloads.on_disk(slot.stored(), self.disk.as_ref()?)
     }
 
     /// Like `read_queue`, for a shared subscription.
@@ -337,13 +337,11 @@ impl State {
         let Some(kept) = self.groups.get(group) else {
             return QueueRead::default();
         };
-        QueueRead::of(
-            &kept.queue,
-            (after, max),
-            self.to_local_ms(),
-            self.disk.as_ref(),
-            || QueueOwner::Group(group.clone()),
-        )
+        let owner = || QueueOwner::Group(group.clone());
+        QueueRead {
+            queue: kept.queue.id.number(),
+            ..self.reader().read(kept.queue.after(after, max), owner)
+        }
     }
 
     /// (`seq`, expiry in wall clock ms) of the reserved entries that can expire, among the first
@@ -422,8 +420,7 @@ impl State {
             .collect()
     }
 
-    /// Up to `max` entries of a session's queue with `seq > after`, in order. It blocks on the
-    /// disk, so use it only for checks.
+    /// The entries of `peek_session`, in shard time. It blocks on the disk, so use it only for checks.
     pub fn queue_after(&self, client: &str, after: u64, max: usize) -> Vec<QueueEntry> {
         self.read_after(&QueueOwner::Session(ByteString::from(client)), after, max)
     }
@@ -434,22 +431,19 @@ impl State {
     }
 
     fn read_after(&self, owner: &QueueOwner, after: u64, max: usize) -> Vec<QueueEntry> {
-        let Some(queue) = self.queue_of(owner) else {
-            return Vec::new();
+        let reader = QueueReader {
+            by_ms: 0,
+            ..self.reader()
         };
-        let read = |slot: &Slot| {
-            let disk = self.disk.as_ref()?;
-            let read = match slot.reference() {
-                Some(reference) => fetch_unwritten(disk, reference),
-                None => fetch_entries(disk, owner, (slot.seq(), slot.seq()), true)
-                    .map(|entries| entries?.pop()),
-            };
-            match read {
-                Err(error) if error.is_damaged() => None,
-                read => read.map_err(|error| self.fail(error)).ok()?,
-            }
+        let read = |slot| match reader
+            .fetch(std::iter::once(slot), 0, || owner.clone())?
+            .run()
+        {
+            Err(error) if error.is_damaged() => None,
+            read => read.map_err(|error| self.fail(error)).ok()?.pop(),
         };
-        let whole = |slot: Cow<'_, Slot>| slot.entry().or_else(|| read(&slot));
-        queue.after(after, max).filter_map(whole).collect()
+        (self.all_slots_after(owner, after).take(max))
+            .filter_map(|slot| reader.backlogs.entry(&slot).or_else(|| read(slot)))
+            .collect()
     }
 }

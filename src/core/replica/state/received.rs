@@ -5,7 +5,7 @@ use smallvec::SmallVec;
 
 use crate::replica::channel::summary_of_record;
 use crate::replica::queues::{Slot, decode_entry};
-use crate::replica::records::{ChannelRecord, RecordKey, decode_part};
+use crate::replica::records::{ChannelRecord, RecordKey, decode_part, is_linked};
 
 /// How a record with a message is stored.
 #[derive(Debug, PartialEq, Eq)]
@@ -21,7 +21,9 @@ impl MessageLayout {
     /// `State::load` reports a malformed one.
     pub fn of(key: &[u8], value: &[u8]) -> Option<Self> {
         let parsed = RecordKey::decode(key).ok()?;
-        let (head_bytes, summary) = if let RecordKey::Entry(..) = parsed {
+        let (head_bytes, summary) = if matches!(parsed, RecordKey::Entry(..)) && is_linked(value) {
+            (value.len(), SmallVec::new())
+        } else if let RecordKey::Entry(..) = parsed {
             match decode_entry(key, value).ok()? {
                 (entry, None) if entry.message.is_some() => {
                     (0, Slot::stub_of(&entry, entry.size_bytes()).summary())

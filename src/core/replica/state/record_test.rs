@@ -155,7 +155,7 @@ fn damaged_and_newer_values_are_refused_and_named() {
     let damage: [(&str, Damage); 4] = [
         ("is empty", Vec::clear),
         ("version 0", |value| value[0] = 0),
-        ("format version 7", |value| value[0] = 7),
+        ("format version 8", |value| value[0] = 8),
         ("left over", |value| value.push(0)),
     ];
     for (what, spoil) in damage {

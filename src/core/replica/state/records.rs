@@ -63,6 +63,7 @@ impl State {
                 .chain(limits)
                 .chain(rules)
                 .chain(self.queues.removed.records())
+                .chain(self.backlog_records())
                 .chain(self.session_records())
                 .chain(self.group_records())
                 .chain(self.excesses.records())
@@ -299,6 +300,12 @@ impl State {
             RecordKey::Group(id) => self.groups.get(id).map(encode),
             RecordKey::Entry(owner, seq) => self.slot_value(owner, &*self.slot(owner, *seq)?),
             RecordKey::Removed(owner) => self.queues.removed.end_seq(owner).as_ref().map(encode),
+            RecordKey::BacklogCounter => {
+                let number = self.sessions.backlogs.last_number;
+                (number > 0).then(|| encode(&number))
+            }
+            RecordKey::Backlog(id) => Some(encode(&self.sessions.backlogs.get(*id)?.record())),
+            RecordKey::Cursors(client) => self.cursors_value(client),
             RecordKey::Held(id) => self.groups.held.get(id).map(encode),
             RecordKey::GroupEpoch(id) => self.groups.epochs.get(id).map(encode),
             RecordKey::FirstGroupSeq => self.groups.first_seq.as_ref().map(encode),
@@ -324,7 +331,7 @@ impl State {
         }
     }
 
-    fn entry_records<'a>(
+    pub(super) fn entry_records<'a>(
         &'a self,
         queue: &'a Queue,
         owner: QueueOwner,
@@ -338,6 +345,7 @@ impl State {
         let (entry, id) = match (slot.entry(), slot.reference()) {
             (Some(entry), _) => (entry, self.payloads.id_of(slot.stored())),
             (None, Some((entry, id))) => (entry.clone(), Some(*id)),
+            (None, None) if slot.link().is_some() => return slot.linked_value(),
             (None, None) => return self.stored_value(&RecordKey::Entry(owner.clone(), slot.seq())),
         };
         Some(encode_referring(entry, id, |entry| entry.message.as_mut()))

@@ -126,6 +126,9 @@ impl State {
                 let slot = self
                     .slot(owner, *seq)
                     .filter(|slot| slot.has_message() && slot.is_written())?;
+                if let Some(value) = slot.linked_value() {
+                    return Some(Source::Memory(value));
+                }
                 let with_payload = self
                     .payloads
                     .id_of(slot.stored())
@@ -320,6 +323,7 @@ impl State {
                 .get(client)
                 .map(|session| session.facts.connected_at_ms),
             QueueOwner::Group(group) => self.groups.epochs.get(group).copied(),
+            QueueOwner::Backlog(_) => None,
         }
     }
 
@@ -613,6 +617,9 @@ pub fn describe(key: &[u8]) -> String {
         }
         Ok(RecordKey::Entry(QueueOwner::Group(group), seq)) => {
             format!("message {seq} in the queue of {:?}", group.full())
+        }
+        Ok(RecordKey::Entry(QueueOwner::Backlog(id), position)) => {
+            format!("message {position} in backlog {id} of offline sessions")
         }
         Ok(RecordKey::Channel(ChannelRecord::Message(id, number))) => {
             format!("message {number} of KubeMQ channel {id}")

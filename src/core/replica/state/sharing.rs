@@ -172,6 +172,9 @@ impl State {
                 | RecordKey::Shortage
                 | RecordKey::Excess(_)
                 | RecordKey::Removed(_)
+                | RecordKey::BacklogCounter
+                | RecordKey::Backlog(_)
+                | RecordKey::Cursors(_)
                 | RecordKey::Limits
                 | RecordKey::Channel(_)
                 | RecordKey::Access(_)
@@ -264,14 +267,7 @@ impl State {
     }
 
     fn slots(&self) -> impl Iterator<Item = Cow<'_, Slot>> {
-        let sessions = self
-            .sessions
-            .table
-            .unordered()
-            .map(|session| &*session.queue);
-        sessions
-            .chain(self.groups.by_id.values().map(|group| &group.queue))
-            .flat_map(|queue| queue.entries.iter())
+        all_queues(&self.sessions, &self.groups).flat_map(|(_, queue)| queue.entries.iter())
     }
 
     /// The payload of a retained message or outbox event. A changed record has none until it is
@@ -356,7 +352,7 @@ impl State {
         for (owner, queue) in all_queues(&self.sessions, &self.groups) {
             for slot in queue.entries.iter().filter(|slot| slot.is_written()) {
                 let key = RecordKey::Entry(owner.clone(), slot.seq());
-                if self.dirty.contains(&key) {
+                if self.dirty.contains(&key) || slot.link().is_some() {
                     continue;
                 }
                 let value = disk.get(&key).map_err(|error| error.0)?;

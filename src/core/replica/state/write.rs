@@ -191,6 +191,12 @@ impl State {
                     };
                     (&mut group.queue, true)
                 }
+                QueueOwner::Backlog(id) => {
+                    let Some(backlog) = self.sessions.backlogs.get_mut(*id) else {
+                        continue;
+                    };
+                    (&mut backlog.queue, false)
+                }
             };
             let entries = &mut queue.entries;
             let last_resident = (entries.get(RESIDENT_FIRST - 1)).map_or(u64::MAX, |it| it.seq());

@@ -43,7 +43,7 @@ impl Queue {
                 .queue
                 .entries
                 .get(state.handed_out(grant.client(), self.cursor));
-            Some((session.queue_head.next_seq, unsent.map(|entry| entry.seq())))
+            Some((session.end_seq(), unsent.map(|entry| entry.seq())))
         };
         let Some((stored, first_unsent)) = node.read(grant.shard, read).flatten() else {
             return;

@@ -205,7 +205,7 @@ impl Queue {
     fn next_seq(&self) -> u64 {
         let read = |state: &State, client: &str| {
             let session = state.stored_session(client);
-            session.map(|session| session.queue_head.next_seq)
+            session.map(|session| session.end_seq())
         };
         self.read_own(read).flatten().unwrap_or(0)
     }

@@ -37,7 +37,7 @@ impl SharedSubscription {
         let queue = |state: &State| {
             let session = state.stored_session(client)?;
             Some((
-                session.queue.entries.len(),
+                session.queue.len(),
                 session.queue_head.limit as usize,
                 session.queue.bytes(),
             ))

@@ -57,6 +57,7 @@ impl State {
         let pushed = self
             .queues
             .push(queue, without_payload, bounds, owner, &mut self.due);
+        let has_unread = session.queue.unread_len() > 0;
         let entries = &mut session.queue.entries;
         let Some(newest) = entries.newest_mut().filter(|_| pushed != Pushed::Refused) else {
             if let Some(message) = self.message_to_report(scope, &owner(), slot(0)) {
@@ -71,5 +72,8 @@ impl State {
         self.dirty.session_queue(client);
         scope.emit_queued(client);
         self.record_push(scope, pushed, (header, qos), tenant, owner);
+        if has_unread {
+            self.move_behind_unread(client);
+        }
     }
 }

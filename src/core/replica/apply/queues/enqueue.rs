@@ -48,7 +48,10 @@ impl State {
         let bounds = self.with_excess(bounds, options.is_burst);
         self.payloads.message_arrived(message, targets.len());
         scope.refused = false;
-        for target in targets {
+        let is_shared = self.share(scope, (message, targets), options, None);
+        let unshared =
+            (targets.iter().enumerate()).filter(|(at, _)| is_shared.get(*at) != Some(&true));
+        for (_, target) in unshared {
             match target {
                 Target::Session {
                     client,
@@ -153,18 +156,47 @@ impl State {
         bounds: Bounds,
     ) {
         let bounds = self.sessions.bounds_for(client, bounds);
+        self.link_one_to_discard(client, bounds);
+        if self.push_for_session(scope, client, message, entry, bounds) {
+            self.move_behind_unread(client);
+        }
+    }
+
+    /// A queue discards only entries that have their `seq`. So one that has got a limit since it
+    /// began to share must have such an entry.
+    fn link_one_to_discard(&mut self, client: &ByteString, bounds: Bounds) {
+        if bounds.may_discard
+            && !self.sessions.backlogs.is_empty()
+            && (self.sessions.get(client)).is_some_and(|it| it.queue_head.discard_oldest)
+        {
+            self.link_unread(client, 1);
+        }
+    }
+
+    /// Pushes an entry within the session's own bounds. Returns true if the entry has overtaken
+    /// some that the session has unread in backlogs.
+    pub(super) fn push_for_session(
+        &mut self,
+        scope: &mut Scope,
+        client: &ByteString,
+        message: &Arc<Message>,
+        entry: QueueEntry,
+        bounds: Bounds,
+    ) -> bool {
         let Some(session) = self.sessions.unexpired_mut(client, scope.now_ms) else {
-            return;
+            return false;
         };
         let qos = entry.qos;
         if message.is_expired(scope.now_ms) && !session.queue.keeps_expired() {
-            return self.report_expired(
+            self.report_expired(
                 scope,
                 message.clone(),
                 qos,
                 Receiver::Client(client.clone()),
             );
+            return false;
         }
+        let has_unread = session.queue.unread_len() > 0;
         let retained_origin = entry.retained_origin;
         let owner = || QueueOwner::Session(client.clone());
         let has_periods = self.rules.has(since::GRACE_PERIODS);
@@ -180,7 +212,9 @@ impl State {
             self.dirty.session_queue(client);
             scope.emit_queued(client);
         }
+        let has_overtaken = has_unread && pushed != Pushed::Refused;
         self.record_push(scope, pushed, (message, qos), tenant::of_key(client), owner);
+        has_overtaken
     }
 
     /// Marks the records that a push changed, and reports any dropped message with

@@ -53,6 +53,7 @@ pub(super) fn send(bench: &mut Bench, owner: &QueueOwner, count: usize, is_burst
                 queue_limit: 10,
                 discard_oldest: false,
             },
+            QueueOwner::Backlog(_) => unreachable!(),
         }]);
         targets.options = Some(RoutingOptions {
             is_burst,
@@ -87,6 +88,7 @@ pub(super) fn finish(bench: &mut Bench, owner: &QueueOwner, count: usize) {
             steps,
         },
         QueueOwner::Group(group) => Command::AcknowledgeShared { group, steps },
+        QueueOwner::Backlog(_) => unreachable!(),
     });
 }
 

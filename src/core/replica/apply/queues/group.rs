@@ -165,8 +165,9 @@ impl State {
             subscription_ids: subscription_ids.clone(),
             ..QueueEntry::for_group(message)
         };
-        // The dispatcher's window bounds these, and `takes_assigned` has checked the count.
-        self.enqueue_for_session(scope, client, message, entry, Bounds::NONE);
+        // The dispatcher's window bounds these, and `takes_assigned` has checked the count. The
+        // entry needs its `seq` now, so it passes what the session has unread in backlogs.
+        self.push_for_session(scope, client, message, entry, Bounds::NONE);
         if self
             .sessions
             .get(client)

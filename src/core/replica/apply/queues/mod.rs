@@ -1,16 +1,22 @@
 //! Commands that fill, empty and remove stored queues.
 
+mod backlogs;
 mod copies;
 mod enqueue;
 mod excess;
 mod group;
 mod refusal;
 mod removal;
+mod sharing;
 mod unlimited;
 mod waits;
 
 #[cfg(test)]
 mod assigned_test;
+#[cfg(test)]
+mod backlog_model_test;
+#[cfg(test)]
+mod backlog_test;
 #[cfg(test)]
 mod drop_detail_test;
 #[cfg(test)]

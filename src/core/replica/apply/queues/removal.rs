@@ -96,6 +96,9 @@ impl State {
         reason: RemovalReason,
     ) {
         count_tally(scope, owner, queue.tally(), reason);
+        if let QueueOwner::Session(client) = owner {
+            self.forget_cursors(client, queue.cursors());
+        }
         // A connector expects its new queue to begin at 1.
         let is_consumer = matches!(owner, QueueOwner::Session(client) if is_internal(client));
         let takes_steps = queue.entries.len() > STEP_ENTRIES
@@ -128,16 +131,17 @@ impl State {
 
     /// Whether entries that no queue needs are still being deleted.
     pub fn has_removals(&self) -> bool {
-        !self.queues.removed.is_empty()
+        !self.queues.removed.is_empty() || self.sessions.backlogs.untrimmed().next().is_some()
     }
 
     /// The next steps of that deletion.
     pub fn removal_commands(&self) -> Vec<Command> {
         let step = self.queues.removed.next_step();
-        Vec::from_iter(step.map(|(owner, through)| Command::DeleteRemoved {
+        let delete = step.map(|(owner, through)| Command::DeleteRemoved {
             owner: owner.clone(),
             through,
-        }))
+        });
+        delete.into_iter().chain(self.trim_commands()).collect()
     }
 
     /// Removes and counts those of `seqs` that a queue has, without reading them, and returns them.
@@ -180,7 +184,7 @@ impl State {
         owner: &QueueOwner,
         seqs: &[u64],
     ) {
-        let Some(queue) = self.queue_of(owner) else {
+        let Some((queue, _)) = self.queue_and_head(owner) else {
             return;
         };
         let allowed = queue.discardable_among(seqs);
@@ -211,6 +215,9 @@ impl State {
         epoch: Option<u64>,
         seqs: &[u64],
     ) {
+        if let QueueOwner::Backlog(id) = owner {
+            return self.discard_from_backlog(scope, *id, seqs);
+        }
         if !scope.is_identified {
             if let QueueOwner::Group(group) = owner {
                 self.groups
@@ -263,6 +270,7 @@ impl State {
         match owner {
             QueueOwner::Session(client) => scope.emit_queued(client),
             QueueOwner::Group(group) => scope.emit_group_queued(group),
+            QueueOwner::Backlog(_) => {}
         }
     }
 

@@ -83,6 +83,9 @@ impl State {
             facts: command.facts.clone(),
             at_ms: scope.now_ms,
         });
+        if session_present {
+            self.fill_queue(scope, client);
+        }
         if command.lifecycle {
             let event = LifecycleEvent::Connected {
                 user_properties: command.user_properties.clone(),

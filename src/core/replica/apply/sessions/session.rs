@@ -128,6 +128,7 @@ impl State {
 
     pub(in crate::replica::apply) fn set_window(
         &mut self,
+        scope: &mut Scope,
         client: &ByteString,
         connection: ConnectionRef,
         window: u16,
@@ -138,6 +139,7 @@ impl State {
         };
         stored.set_window(window, &mut self.due, &mut self.dirty);
         self.dirty.session(client);
+        self.fill_queue(scope, client);
         Outcome::Done
     }
 

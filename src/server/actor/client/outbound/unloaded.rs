@@ -67,6 +67,7 @@ impl Client {
         let read = move |state: &State| {
             let read = match &owner {
                 QueueOwner::Group(group) => state.read_group_queue(group, after, 1),
+                QueueOwner::Backlog(_) => return None,
                 // A later session with this Client ID numbers its entries anew.
                 QueueOwner::Session(client) => state
                     .stored_session(client)
