@@ -22,13 +22,14 @@ use crate::replica::due::{DueKey, DueTimes};
 use crate::replica::footprint::{Footprint, PACKET_ID_BYTES, assignment_bytes};
 use crate::replica::ids::{ConnectionRef, Incarnation, NodeId};
 use crate::replica::presence::Stamp;
-use crate::replica::queues::Bounds;
+use crate::replica::queues::{Backlogs, Bounds};
 use crate::replica::records::{ConsumerRecord, DirtyRecords, QueueOwner, RecordKey};
 
 /// The sessions of a shard.
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct Sessions {
     pub table: SessionTable,
+    pub backlogs: Backlogs,
     pub due_wills: DueWills,
     /// Entries of sessions' queues that came from shared subscriptions and were not received yet,
     /// by client and `seq`.

@@ -54,6 +54,7 @@ impl State {
             QueueOwner::Group(group) => {
                 self.groups.get(group).map(|it| (&it.queue, &it.queue_head))
             }
+            QueueOwner::Backlog(_) => None,
         }
     }
 
@@ -180,7 +181,7 @@ impl State {
     /// The entries of a queue that count towards its limit.
     pub(crate) fn len_for_limit(&self, owner: &QueueOwner, queue: &Queue, excess: &Excess) -> u32 {
         let held = match owner {
-            QueueOwner::Session(_) => 0,
+            QueueOwner::Session(_) | QueueOwner::Backlog(_) => 0,
             QueueOwner::Group(group) => self.groups.held(group).entries,
         };
         let counted = u32::try_from(queue.counted()).unwrap_or(u32::MAX);
@@ -200,7 +201,7 @@ impl State {
     fn activity(&self, owner: &QueueOwner, excess: &Excess) -> (u64, bool) {
         let stored = match owner {
             QueueOwner::Session(client) => self.sessions.table.stored(client),
-            QueueOwner::Group(_) => None,
+            QueueOwner::Group(_) | QueueOwner::Backlog(_) => None,
         };
         let changed_ms = stored.map_or(0, |it| it.lifetime.changed_ms);
         if stored.is_some_and(|it| it.session.connection.is_none()) {
@@ -232,6 +233,7 @@ impl State {
         let bounds = match owner {
             QueueOwner::Session(client) => self.sessions.bounds_for(client, bounds),
             QueueOwner::Group(group) => self.groups.bounds_for(group, bounds),
+            QueueOwner::Backlog(_) => return false,
         };
         self.is_full_for(owner, bytes, bounds)
     }

@@ -35,6 +35,7 @@ impl State {
                 .groups
                 .get_mut(group)
                 .map(|it| (&mut it.queue, &mut it.queue_head)),
+            QueueOwner::Backlog(_) => None,
         };
         let Some((queue, plan)) = queue.zip(plan) else {
             return Pushed::Refused;
@@ -126,6 +127,7 @@ impl State {
         let is_interrupted = |owner: &&QueueOwner| match owner {
             QueueOwner::Session(client) => self.sessions.interrupted.contains(client),
             QueueOwner::Group(group) => self.waits.has_any(group),
+            QueueOwner::Backlog(_) => false,
         };
         let owners = self.excesses.owners().filter(is_interrupted);
         for owner in owners.cloned().collect::<Vec<_>>() {
