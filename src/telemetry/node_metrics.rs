@@ -61,6 +61,7 @@ pub struct NodeMetrics {
     shard_stored_bytes: IntGaugeVec,
     shard_outbox_bytes: IntGaugeVec,
     shard_fetched_bytes: IntGaugeVec,
+    shard_backlogs: IntGaugeVec,
     /// Publishes refused because all stored queues together were full.
     pub stored_limit_refusals_total: IntCounter,
     /// Publishes refused for a full queue, before they were submitted.
@@ -176,6 +177,10 @@ impl NodeMetrics {
             shard_fetched_bytes: by_shard(
                 "fetched_bytes",
                 "Memory of the payloads that were read from disk for delivery.",
+            )?,
+            shard_backlogs: by_shard(
+                "backlogs",
+                "Backlogs in which offline sessions of the shard share their messages.",
             )?,
             stored_limit_refusals_total: counter(
                 registry,
@@ -315,6 +320,12 @@ impl NodeMetrics {
         self.shard_clock_skew
             .with_label_values(&[shard.to_string()])
             .set(skew_ms as f64 / 1000.0);
+    }
+
+    pub fn set_shard_backlogs(&self, shard: u16, count: u64) {
+        self.shard_backlogs
+            .with_label_values(&[shard.to_string()])
+            .set(clamp(count));
     }
 
     pub fn set_shard_bytes(&self, shard: u16, stored: u64, outbox: u64, fetched: u64) {

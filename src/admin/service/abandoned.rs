@@ -82,7 +82,7 @@ impl Admin {
                     connection,
                     facts: Arc::clone(&session.facts),
                     since,
-                    messages: session.queue.entries.len(),
+                    messages: session.queue.len(),
                     subscriptions: session.subscriptions.len(),
                 })
             })

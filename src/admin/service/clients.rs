@@ -111,7 +111,7 @@ impl Summary {
             connection: session.connection,
             facts: Arc::clone(&session.facts),
             expiry_s: session.session_expiry_interval_s,
-            queued: session.queue.entries.len(),
+            queued: session.queue.len(),
             queue_limit: session.queue_head.limit,
             discard_oldest: session.queue_head.discard_oldest,
             subscriptions: session.subscriptions.len(),

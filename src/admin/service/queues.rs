@@ -48,7 +48,7 @@ impl QueueOwner {
 
     fn read(&self, state: &State, after: u64, max: usize) -> QueueRead {
         match self {
-            Self::Client(id) => state.read_queue(id, after, max),
+            Self::Client(id) => state.peek_session(id, after, max),
             Self::Group(id) => state.read_group_queue(id, after, max),
         }
     }
@@ -330,7 +330,7 @@ pub(super) fn stored(
     queue: &Queue,
     head: &QueueHead,
 ) -> Option<QueueItem> {
-    let messages = queue.entries.len();
+    let messages = queue.len();
     let bytes = queue.bytes();
     let max_messages = u64::from(head.limit);
     let percent = |used: u64, max: u64| used.saturating_mul(100) / max.max(1);

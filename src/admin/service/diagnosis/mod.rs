@@ -110,7 +110,7 @@ impl Admin {
             Some((
                 Some(session.facts.clone()),
                 session.connection.is_some(),
-                session.queue.entries.len(),
+                session.queue.len(),
                 Some(session.subscriptions.values().next().is_some()),
                 conditions,
             ))

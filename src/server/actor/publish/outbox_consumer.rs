@@ -31,6 +31,7 @@ use crate::actor::retained::state::reservations::Reserved;
 use crate::actor::supervisor::state::signal_bus::BusItem;
 use crate::cluster::Cluster;
 use crate::mqtt::{GroupId, Message, Origin, QoS, SubscriptionIds};
+use crate::replica::broadcast::PART_TARGETS;
 use crate::replica::command::TakeCommand;
 use crate::replica::event::Outcome;
 use crate::replica::{Command, OutboxEvent, Position, ShardId, Target, Targets};
@@ -300,11 +301,24 @@ impl OutboxConsumer {
 
     /// Scans the next part of a source's outbox. Returns `None` at its end.
     fn scan_source(&self, source: ShardId) -> Option<Scanned> {
+        let partly_taken = self
+            .node
+            .read(self.shard, |state| state.partly_taken(source))?;
+        if partly_taken.is_none() {
+            return self.scan_events(source, TAKE_MAX);
+        }
+        // The shard takes nothing but the rest of this broadcast.
+        Some(Scanned {
+            empty: false,
+            ..self.scan_events(source, 1)?
+        })
+    }
+
+    /// Scans up to `max` events. A broadcast that is submitted in parts gets a command of its own.
+    fn scan_events(&self, source: ShardId, max: usize) -> Option<Scanned> {
         let seen = self.seen(source);
         let cluster = self.node.cluster()?;
-        let events = cluster.read(source, |state| {
-            state.complete_events_after(seen.to, TAKE_MAX)
-        })?;
+        let events = cluster.read(source, |state| state.complete_events_after(seen.to, max))?;
         if events.is_empty() {
             return None;
         }
@@ -313,6 +327,7 @@ impl OutboxConsumer {
         scanned.bytes = seen.bytes;
         let mut bytes = 0;
         let mut names = 0;
+        let mut targets = 0;
         let first = events
             .first()
             .and_then(|(_, event)| reported_payload(event));
@@ -322,12 +337,25 @@ impl OutboxConsumer {
             bytes += event.size_bytes() - repeated.map_or(0, Bytes::len);
             // A large first payload must leave room for its repetitions.
             let bytes_max = TAKE_BYTES_MAX + repeated.map_or(0, Bytes::len);
-            if at > 0 && (bytes > bytes_max || names > TAKE_BYTES_MAX) {
+            if at > 0 && (bytes > bytes_max || names > TAKE_BYTES_MAX || targets > PART_TARGETS) {
                 break;
             }
             let enqueued = scanned.command.enqueue.len();
             let refused = scanned.refused.len() + scanned.not_queued.len();
             self.consume_event(cluster, event, source, now_ms, &mut scanned);
+            let added = scanned.command.enqueue.get(enqueued);
+            let added = added.map_or(0, |(_, targets)| targets.len());
+            targets += added;
+            if added > PART_TARGETS && at > 0 {
+                drop(scanned);
+                return self.scan_events(source, at);
+            }
+            if added > PART_TARGETS && seen.to > seen.from {
+                return Some(Scanned {
+                    empty: false,
+                    ..Scanned::only(seen.command(source))
+                });
+            }
             names += scanned
                 .command
                 .enqueue

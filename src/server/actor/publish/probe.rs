@@ -273,7 +273,7 @@ fn read_stored(node: &ServerContext, receiver: &Watched, is_silent: bool) -> Opt
     let is_scarce = |bytes: u64| bytes > room_bytes / 2;
     let reading =
         |state: &State, queue: &Queue, head: &QueueHead, held: Held, uncounted, position| {
-            let messages = u32::try_from(queue.entries.len())
+            let messages = u32::try_from(queue.len())
                 .unwrap_or(u32::MAX)
                 .saturating_sub(queue.retained_count + held.entries)
                 .saturating_sub(state.exempt_entries(&owner));

@@ -177,7 +177,7 @@ impl World {
                 let is_queued = |state: &State| {
                     state
                         .stored_session("events")
-                        .is_some_and(|it| !it.queue.entries.is_empty())
+                        .is_some_and(|it| !it.queue.is_empty())
                 };
                 world.nodes[0].read(shard, is_queued) == Some(true)
             };
@@ -240,7 +240,7 @@ fn queue_view(state: &State, name: &str, as_of_ms: u64) -> Option<QueueView> {
         (group.map_or(0, |(_, it)| it.queue.entries.len()), true)
     } else {
         let session = state.stored_session(name)?;
-        (session.queue.entries.len(), session.connection.is_some())
+        (session.queue.len(), session.connection.is_some())
     };
     Some(QueueView {
         messages,
@@ -253,7 +253,7 @@ fn queue_view(state: &State, name: &str, as_of_ms: u64) -> Option<QueueView> {
 fn queues(state: &State) -> String {
     let sessions = state
         .stored_sessions()
-        .map(|session| (session.client.to_string(), session.queue.entries.len()));
+        .map(|session| (session.client.to_string(), session.queue.len()));
     let groups = state
         .groups()
         .map(|(id, group)| (id.full().to_string(), group.queue.entries.len()));

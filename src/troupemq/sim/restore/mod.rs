@@ -236,7 +236,7 @@ pub(crate) fn queued_count(state: &State) -> usize {
     let sessions = state
         .stored_sessions()
         .filter(|session| owns(&session.client))
-        .map(|session| session.queue.entries.len());
+        .map(|session| session.queue.len());
     let groups = state
         .groups()
         .filter(|(id, _)| owns(&id.full()))

@@ -225,7 +225,10 @@ fn facts(items: &[Item]) -> Vec<Fact> {
                 key.topic().to_string(),
                 text(&message.content.body),
             ),
-            Item::Shared(_) | Item::AwaitsRetained { .. } => return None,
+            Item::Shared(_)
+            | Item::AwaitsRetained { .. }
+            | Item::Linked { .. }
+            | Item::Cursors { .. } => return None,
         })
     };
     items

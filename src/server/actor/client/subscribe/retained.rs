@@ -24,7 +24,7 @@ impl Client {
         let next_seq = |state: &State| {
             state
                 .stored_session(identity.client())
-                .map(|session| session.queue_head.next_seq)
+                .map(|session| session.end_seq())
         };
         let live_from_seq = identity
             .persistent
