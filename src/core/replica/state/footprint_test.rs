@@ -386,22 +386,6 @@ fn an_empty_queue_keeps_no_memory() {
 }
 
 #[test]
-fn a_queue_grows_until_it_is_full() {
-    for discard_oldest in [false, true] {
-        let mut bench = Bench::new();
-        bench.connect(ConnectCommand {
-            queue_limit: 2,
-            discard_oldest,
-            ..connect("c", CONNECTION)
-        });
-        for expected in [Some(0), Some(1), None, None] {
-            assert_eq!(bench.state.growing_len("c"), expected);
-            bench.enqueue("c", &message("t"));
-        }
-    }
-}
-
-#[test]
 fn stored_filters_and_retained_messages_keep_no_packet_in_memory() {
     let packet = ByteString::from("$share/g/t");
     let mut bench = Bench::new();

@@ -61,20 +61,6 @@ impl State {
         queue.free_capacity(&QueueHead { limit, ..*head })
     }
 
-    /// The number of entries in a session's queue, or `None` if the queue is full, so that a
-    /// published message does not make it longer.
-    pub fn growing_len(&self, client: &str) -> Option<usize> {
-        let Some(session) = self.sessions.get(client) else {
-            return Some(0);
-        };
-        let bounds = self
-            .sessions
-            .bounds_for(client, self.with_excess(self.queues.bounds(), false));
-        let is_full = session.queue.is_full(&session.queue_head, bounds)
-            && self.is_full_for(&QueueOwner::Session(session.client.clone()), 0, bounds);
-        (!is_full).then_some(session.queue.entries.len())
-    }
-
     /// For how long a session has been offline at `now_ms` in shard time, or at the last entry if that
     /// is later. It is 0 for any other client.
     pub fn offline_ms(&self, client: &str, now_ms: u64) -> u64 {
@@ -82,18 +68,6 @@ impl State {
             (self.sessions.table.stored(client)).filter(|it| it.session.connection.is_none());
         let now_ms = now_ms.max(self.head.last_at_ms);
         offline.map_or(0, |it| now_ms.saturating_sub(it.lifetime.changed_ms))
-    }
-
-    /// Like `growing_len`, for a shared subscription.
-    pub fn group_growing_len(&self, group: &GroupId) -> Option<usize> {
-        let bounds = self
-            .groups
-            .bounds_for(group, self.with_excess(self.queues.bounds(), false));
-        let len = self
-            .groups
-            .get(group)
-            .map_or(0, |it| it.queue.entries.len());
-        (!self.is_full_for(&QueueOwner::Group(group.clone()), 0, bounds)).then_some(len)
     }
 
     /// The part of a shared queue that does not count towards its limits.
