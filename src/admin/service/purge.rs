@@ -45,11 +45,12 @@ impl Admin {
         self.read(shard, |state| {
             let stored = owner.queue(state);
             Selection {
-                count: stored.map_or(0, |(queue, _)| queue.entries.len()),
+                count: stored.map_or(0, |(queue, _)| queue.len()),
                 up_to: UpTo {
                     at_ms,
                     queue: state.number_of(&owner.subject()).unwrap_or(0),
                     next_seq: stored.map_or(0, |(_, head)| head.next_seq),
+                    position: state.next_backlog_position(),
                 },
             }
         })
@@ -68,7 +69,15 @@ impl Admin {
             let next_seq = owner.queue(state)?.1.next_seq;
             let before = match up_to {
                 Some(counted) if counted.queue != number => return None,
-                Some(counted) => counted.next_seq.min(next_seq),
+                Some(counted) => {
+                    let linked = match owner {
+                        QueueOwner::Client(client) => {
+                            state.linked_end_seq(client, counted.position)
+                        }
+                        QueueOwner::Group(_) => 0,
+                    };
+                    counted.next_seq.max(linked).min(next_seq)
+                }
                 None => next_seq,
             };
             Some((state.identity(owner.subject())?, before))
@@ -83,8 +92,9 @@ impl Admin {
         up_to: Option<UpTo>,
     ) -> Result<usize, ApiError> {
         let (shard, connection) = self.locate(owner).await?;
+        let unread = self.purge_unread(shard, owner, up_to).await?;
         let Some((identity, before_seq)) = self.purged_range(shard, owner, up_to)? else {
-            return Ok(0);
+            return Ok(unread);
         };
         if let QueueOwner::Group(group) = owner {
             let leader = (self.cluster.leader(shard))
@@ -98,6 +108,7 @@ impl Admin {
         let mut removed = self
             .purge_stored(shard, owner, &identity, before_seq)
             .await?;
+        removed += unread;
         if let Some(connection) = connection {
             let request = if self.knows_version_12(connection.node) {
                 let through_ms = up_to.map_or(u64::MAX, |counted| counted.at_ms);
@@ -117,6 +128,40 @@ impl Admin {
             self.node.announce_room(shard).await?;
         }
         Ok(removed)
+    }
+
+    /// Removes the messages that a session has unread in backlogs.
+    async fn purge_unread(
+        &self,
+        shard: ShardId,
+        owner: &QueueOwner,
+        up_to: Option<UpTo>,
+    ) -> Result<usize, ApiError> {
+        let QueueOwner::Client(client) = owner else {
+            return Ok(0);
+        };
+        let read = |state: &State| {
+            let before = match up_to {
+                Some(counted) if Some(counted.queue) != state.number_of(&owner.subject()) => {
+                    return None;
+                }
+                Some(counted) => counted.position,
+                None => state.next_backlog_position(),
+            };
+            let identity = state.identity(owner.subject())?;
+            Some((identity, before, state.unread_before(client, before)))
+        };
+        let Some((identity, before, count @ 1..)) = self.read(shard, read)? else {
+            return Ok(0);
+        };
+        let client = client.clone();
+        let command = identity.guard(Command::PurgeUnread { client, before });
+        let outcome = self.cluster.submit(shard, command).await?;
+        Ok(if outcome == replica::Outcome::Stale {
+            0
+        } else {
+            count
+        })
     }
 
     /// Removes the entries that the shard may discard.

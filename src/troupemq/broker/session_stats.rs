@@ -60,7 +60,7 @@ impl SessionCounts {
             counted.wills += usize::from(session.will.is_some());
             if session.is_persistent() {
                 counted.persistent += 1;
-                counted.sessions.observe(session.queue.entries.len() as f64);
+                counted.sessions.observe(session.queue.len() as f64);
             }
             let is_limited = !state.is_session_unlimited(&session.client);
             counted.nearly_full +=

@@ -501,6 +501,7 @@ impl World {
         if now_ms.is_multiple_of(1_000) {
             self.compare_replicas();
             self.check_payloads();
+            self.sample_backlogs();
         }
     }
 

@@ -26,6 +26,8 @@ pub struct UpTo {
     pub(crate) queue: u64,
     /// The first sequence number of that queue that is not selected.
     pub(crate) next_seq: u64,
+    /// Likewise, the first position of the backlogs.
+    pub(crate) position: u64,
 }
 
 impl UpTo {
@@ -39,7 +41,13 @@ impl UpTo {
 
 impl fmt::Display for UpTo {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}-{}-{}", self.at_ms, self.queue, self.next_seq)
+        let Self {
+            at_ms,
+            queue,
+            next_seq,
+            position,
+        } = self;
+        write!(f, "{at_ms}-{queue}-{next_seq}-{position}")
     }
 }
 
@@ -55,10 +63,11 @@ impl TryFrom<String> for UpTo {
     fn try_from(text: String) -> Result<Self, Self::Error> {
         let numbers: Result<Vec<u64>, _> = text.split('-').map(u64::from_str).collect();
         match numbers.as_deref() {
-            Ok(&[at_ms, queue, next_seq]) => Ok(Self {
+            Ok(&[at_ms, queue, next_seq, position]) => Ok(Self {
                 at_ms,
                 queue,
                 next_seq,
+                position,
             }),
             _ => Err("use the value of 'upTo' from the count unchanged"),
         }

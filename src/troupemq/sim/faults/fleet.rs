@@ -44,10 +44,23 @@ impl World {
     }
 }
 
-/// Submits the commands of a purge through the REST API.
+/// Submits the same commands as a purge through the REST API.
 async fn purge(node: Arc<ServerContext>) -> Option<()> {
     let cluster = node.cluster()?;
     let shard = ShardId::of(PURGED, cluster.shards());
+    if cluster.read(shard, State::has_backlog_commands)? {
+        let client = PURGED.into();
+        (cluster
+            .submit(
+                shard,
+                Command::PurgeUnread {
+                    client,
+                    before: u64::MAX,
+                },
+            )
+            .await)
+            .ok()?;
+    }
     let unsent = |state: &State| {
         let session = state.stored_session(PURGED)?;
         Some(session.queue.discardable(0, usize::MAX))

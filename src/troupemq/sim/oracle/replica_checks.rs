@@ -9,6 +9,7 @@ use crate::replica::{ShardId, State};
 use crate::sim::clients::payload;
 use crate::sim::machine::node::SimNode;
 use crate::sim::oracle::QueueView;
+use crate::sim::plan::Feature;
 use crate::sim::restore;
 use crate::sim::world::World;
 
@@ -115,6 +116,22 @@ impl World {
         self.oracle.queues_sampled(&views, is_healthy, now_ms);
     }
 
+    /// Counts the backlogs, to show that a run had some.
+    pub(crate) fn sample_backlogs(&mut self) {
+        let shared = |state: &State| {
+            let sessions = state.stored_sessions();
+            let fleet = sessions.filter(|it| !restore::owns(&it.client));
+            fleet
+                .filter_map(|it| state.shared_filter(&it.client))
+                .count()
+        };
+        let of_shard = |shard| (self.nodes.iter()).find_map(|it| it.read(ShardId(shard), shared));
+        let followers: usize = (0..self.plan.shards).filter_map(of_shard).sum();
+        self.oracle
+            .coverage
+            .add("seconds with shared backlogs", u64::from(followers > 0));
+    }
+
     /// Checks that each node stores exactly the payloads that its records refer to.
     pub(crate) fn check_payloads(&mut self) {
         for node in &self.nodes {
@@ -201,6 +218,15 @@ impl World {
             {
                 self.oracle.fail(what);
             }
+        }
+        // The sessions of a restore keep their messages.
+        if !self.plan.has(Feature::Restore) {
+            let has_rest = |state: &State| state.backlog_counts() != (0, 0) || state.has_removals();
+            self.until("backlogs to be deleted", FREED_MS_MAX, |world| {
+                let shards = || (0..world.plan.shards).map(ShardId);
+                (world.nodes.iter())
+                    .all(|node| shards().all(|shard| node.read(shard, has_rest) != Some(true)))
+            });
         }
         for client in &mut self.clients {
             client.replace_large_values(self.now_ms, &mut self.oracle);

@@ -136,6 +136,8 @@ impl World {
         if let Some(failure) = source.oracle.failure.take() {
             self.oracle.fail(format!("in the first cluster: {failure}"));
         }
+        let has_cursors = backup.iter().any(|it| matches!(it, Item::Cursors { .. }));
+        (self.oracle.coverage).add("backups with backlogs", has_cursors.into());
         self.now_ms = source.now_ms + OUTAGE_MS;
         Restores {
             workload,
@@ -323,6 +325,7 @@ mod tests {
             "restores that completed another",
             "restores repeated",
             "items named",
+            "backups with backlogs",
         ] {
             assert!(coverage.count(what) > 0, "no {what}\n{coverage}");
         }

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::replica::backup::Item;
+use crate::replica::backup::{DeliveryOptions, Item, Shared};
 use crate::replica::consumer;
 use troupemq_admin::backup::in_memory::Restored;
 use troupemq_admin::backup::model::{ItemKind, LeftOutReason};
@@ -173,6 +173,50 @@ impl Ledger {
     }
 }
 
+/// Replaces the references to backlogs with the entries of plain queues.
+fn without_backlogs(items: &[Item]) -> Vec<Item> {
+    let mut shared = Vec::new();
+    let mut plain = Vec::new();
+    for item in items {
+        let (client, numbers): (_, Vec<(u64, DeliveryOptions)>) = match item {
+            Item::Shared(content) => {
+                shared.push(content);
+                continue;
+            }
+            Item::Linked {
+                client,
+                number,
+                options,
+                ..
+            } => (client, vec![(*number, *options)]),
+            Item::Cursors {
+                client, cursors, ..
+            } => {
+                let unread = cursors
+                    .iter()
+                    .flat_map(|it| (it.next..it.end).map(|number| (number, it.options)));
+                (client, unread.collect())
+            }
+            other => {
+                plain.push(other.clone());
+                continue;
+            }
+        };
+        let is_linked = matches!(item, Item::Linked { .. });
+        let entry = |(number, options): (u64, DeliveryOptions)| {
+            let Shared::Entry(entry) = shared[usize::try_from(number).unwrap()] else {
+                panic!("{client} refers to item {number}, which is no entry");
+            };
+            (is_linked || !entry.has_expired).then_some((entry, options))
+        };
+        let mut entries: Vec<_> = numbers.into_iter().filter_map(entry).collect();
+        entries.sort_by_key(|(entry, _)| entry.position);
+        let own = entries.into_iter();
+        plain.extend(own.map(|(it, options)| Item::Entry(it.for_session(client.clone(), options))));
+    }
+    plain
+}
+
 fn facts(items: &[Item]) -> Vec<Fact> {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let fact = |item: &Item| {
@@ -231,7 +275,7 @@ fn facts(items: &[Item]) -> Vec<Fact> {
             | Item::Cursors { .. } => return None,
         })
     };
-    items
+    without_backlogs(items)
         .iter()
         .filter_map(fact)
         .filter(|(_, name, _)| owns(name))

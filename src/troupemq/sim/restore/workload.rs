@@ -26,6 +26,9 @@ use super::oracle::Fact;
 pub(super) const EXPIRING: &str = "expiring";
 const EXPIRY_S: u32 = 60;
 const QUEUE_LIMIT: u32 = 100_000;
+/// Enough of these sessions are in one shard to share a backlog.
+const FLEET: usize = 20;
+const BROADCASTS: u64 = 12;
 /// The limit of the store `small`.
 const SMALL_EVENTS: u64 = 10;
 
@@ -121,6 +124,10 @@ impl Workload {
             },
             None,
         ));
+        for client in fleet() {
+            let subscription = plain(QoS::AtLeastOnce);
+            sessions.extend(visit(cluster, &client, u32::MAX, subscription, None));
+        }
         sessions.push(connector(u64::MAX));
         write(cluster, sessions).await;
 
@@ -128,6 +135,10 @@ impl Workload {
         for number in 0..self.messages {
             let text = format!("old {number}");
             commands.extend([enqueue("offline", &text), self.append("history", &text)]);
+            if number < BROADCASTS {
+                commands.extend(broadcast(cluster, &text));
+                commands.push(enqueue("offline-fleet-0", &format!("own {number}")));
+            }
             if number < 40 {
                 commands.extend(["returned", "connected"].map(|client| enqueue(client, &text)));
                 commands.push(enqueue(&consumer::client_id("archive"), &text));
@@ -150,6 +161,7 @@ impl Workload {
                 ]);
             }
         }
+        commands.extend(broadcast(cluster, EXPIRING));
         commands.extend([
             enqueue("offline", EXPIRING),
             enqueue(EXPIRING, "old"),
@@ -401,19 +413,36 @@ fn connector(bytes_max: u64) -> Addressed {
     )
 }
 
+fn fleet() -> impl Iterator<Item = String> {
+    (0..FLEET).map(|number| format!("offline-fleet-{number}"))
+}
+
+/// One command for each shard that has sessions of the fleet.
+fn broadcast(cluster: &Cluster, text: &str) -> Vec<Addressed> {
+    let mut clients: Vec<String> = fleet().collect();
+    let shard = |client: &String| key_of(client).shard(cluster);
+    clients.sort_by_key(shard);
+    let of_shards = clients.chunk_by(|one, next| shard(one) == shard(next));
+    of_shards.map(|it| enqueue_for(it, text)).collect()
+}
+
 fn enqueue(client: &str, text: &str) -> Addressed {
-    let qos = QoS::AtLeastOnce;
-    let subscription_ids = SubscriptionIds::new();
-    let targets = vec![Target::Session {
-        client: client.into(),
-        qos,
+    enqueue_for(&[client.to_owned()], text)
+}
+
+/// The clients must be in one shard.
+fn enqueue_for(clients: &[String], text: &str) -> Addressed {
+    let target = |client: &String| Target::Session {
+        client: client.as_str().into(),
+        qos: QoS::AtLeastOnce,
         retain: false,
-        subscription_ids,
+        subscription_ids: SubscriptionIds::new(),
         retained_origin: false,
         routing_ns: None,
-    }];
+    };
+    let targets: Vec<Target> = clients.iter().map(target).collect();
     (
-        key_of(client),
+        key_of(&clients[0]),
         Command::Enqueue {
             message: message("b", text),
             targets: targets.into(),

@@ -185,7 +185,7 @@ pub(super) fn wait(
     let is_visible = |owner: &&QueueOwner| match owner {
         QueueOwner::Session(client) => tenant::of_key(client) == tenant,
         // The members of a shared subscription can belong to any tenant.
-        QueueOwner::Group(_) => !node.has_tenants(),
+        QueueOwner::Group(_) | QueueOwner::Backlog(_) => !node.has_tenants(),
     };
     let queue = owner.as_ref().filter(is_visible).map(name_of);
     let tenant = tenant.map(Box::from);
@@ -219,5 +219,6 @@ fn name_of(owner: &QueueOwner) -> ByteString {
             consumer::name_of(client).map_or_else(|| client.clone(), ByteString::from)
         }
         QueueOwner::Group(group) => group.full(),
+        QueueOwner::Backlog(number) => format!("backlog {number}").into(),
     }
 }
