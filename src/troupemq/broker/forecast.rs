@@ -17,7 +17,7 @@ use crate::cluster::Cluster;
 use crate::cluster::blocking::blocking;
 use crate::cluster::clock::sleep_aligned;
 use crate::consumer::connector_of;
-use crate::replica::{QueueOwner, ShardId, State, consumer};
+use crate::replica::{QueueOwner, ShardId, consumer};
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(2);
 const SAVE_INTERVAL_MS: u64 = 300_000;
@@ -73,7 +73,7 @@ fn sample(
     elapsed_ms: u64,
 ) -> Vec<Forecast> {
     let mut largest: Vec<_> = (0..cluster.shards())
-        .filter_map(|shard| cluster.read(ShardId(shard), large_queues))
+        .filter_map(|shard| cluster.read(ShardId(shard), |it| it.largest_queues(QUEUES_MAX)))
         .flatten()
         .collect();
     largest.sort_by_key(|(_, bytes)| std::cmp::Reverse(*bytes));
@@ -114,22 +114,11 @@ fn sample(
     forecasts.take(FORECASTS_MAX).collect()
 }
 
-/// The queues of 64 KiB or more.
-fn large_queues(state: &State) -> Vec<(QueueOwner, u64)> {
-    let is_large = |bytes: u64| bytes >= 64 * 1024;
-    let sessions = (state.stored_sessions_to_count())
-        .filter(|it| is_large(it.queue.bytes()))
-        .map(|it| (QueueOwner::Session(it.client.clone()), it.queue.bytes()));
-    let groups = (state.groups())
-        .filter(|(_, it)| is_large(it.queue.bytes()))
-        .map(|(id, it)| (QueueOwner::Group(id.clone()), it.queue.bytes()));
-    sessions.chain(groups).collect()
-}
-
 /// `None` for an internal queue that no command can name.
 fn receiver(owner: &QueueOwner) -> Option<Receiver> {
     let client = match owner {
         QueueOwner::Session(client) => client,
+        QueueOwner::Backlog(_) => return None,
         QueueOwner::Group(group) => {
             return (!consumer::is_internal(&group.share))
                 .then(|| Receiver::SharedSubscription(group.full().to_string()));
