@@ -14,8 +14,8 @@ use super::api::{Api, ApiArgs, parse};
 use super::output::{self, duration, or_dash, table, time, visible};
 use troupemq_admin::rest::model::{MemoryReport, Timestamp, escape_json};
 use troupemq_http::console::model::{
-    Attention, ConnectRates, FailoverCause, Health, NodeState, Overview, OverviewNode, Reading,
-    TimelineEntry,
+    Attention, ConnectRates, FailoverCause, FailoverStart, Health, NodeState, Overview,
+    OverviewNode, Reading, TimelineEntry,
 };
 
 /// The timeline's resolution.
@@ -345,6 +345,8 @@ fn failover_row(entry: &TimelineEntry) -> [String; 8] {
         let ms = at?.0.saturating_sub(failover.started_at.0);
         Some(if ms < RESOLUTION_MS {
             format!("under {RESOLUTION_MS} ms")
+        } else if entry.start == Some(FailoverStart::Estimated) {
+            format!("at most {}", duration(ms))
         } else {
             duration(ms)
         })
