@@ -2,12 +2,16 @@
 
 use troupemq_mqtt::{QoS, ReasonCode};
 
-use super::{FULL_AT, backend, drain, fill, leave_subscribed, small_queues, waiting_publisher};
+use super::{
+    FULL_AT, backend, drain, fill, leave_subscribed, payload, small_queues, waiting_publisher,
+};
 use crate::harness::client::{Client, Options};
-use crate::harness::kit::{DROPPED, QUEUED, wait_metric};
+use crate::harness::kit::DROPPED;
 use crate::harness::permit::Weight;
 use crate::harness::trio::Trio;
+use crate::harness::{SOON, wait};
 use crate::mqtt::flow::acknowledged;
+use crate::storage::queues::of_all_shards;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_node_holds_back_the_publishers_of_a_full_queue_also_after_a_restart() {
@@ -25,7 +29,9 @@ async fn every_node_holds_back_the_publishers_of_a_full_queue_also_after_a_resta
     trio.nodes[2].launch();
     trio.wait_ready_one(2);
     for node in &trio.nodes {
-        wait_metric(node, QUEUED, |it| it == (2 * FULL_AT) as f64);
+        wait::until("the node has all messages", SOON, || {
+            (of_all_shards(node, "stored_bytes") > 2 * FULL_AT * payload(0).len()).then_some(())
+        });
         let mut publisher = Client::connect(node.mqtt(), &Options::v5("publisher")).await;
         for (topic, expected) in [
             ("t", ReasonCode::QuotaExceeded),
