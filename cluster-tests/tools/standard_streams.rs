@@ -142,7 +142,7 @@ fn configurations_and_certificates_are_read_from_standard_input() {
     let shell = Shell::new(None);
     let config = |size: &str| {
         format!(
-            "echo '<hivemq><mqtt><queued-messages><max-queue-size>{size}</max-queue-size></queued-messages></mqtt></hivemq>'"
+            "echo '<hivemq><security><allow-anonymous><enabled>true</enabled></allow-anonymous></security><mqtt><queued-messages><max-queue-size>{size}</max-queue-size></queued-messages></mqtt></hivemq>'"
         )
     };
     shell.prints(&format!("{} | troupemq config check -", config("77")), "77");
