@@ -191,8 +191,14 @@ fn frame(url: &str, overview: &Overview, failovers: &[TimelineEntry]) -> String 
     )
 }
 
-/// The lines below the table that explain the losses of a failover.
+/// The lines below the table that explain the start and the losses of a failover.
 fn failover_notes(entry: &TimelineEntry) -> impl Iterator<Item = String> {
+    let start = entry.failover.start.map(|start| {
+        String::from(match start {
+            FailoverStart::Estimated => "the start is an estimate, so the times are upper bounds",
+            FailoverStart::MajorityLost => "the node kept running, but reached no majority",
+        })
+    });
     let reasons = entry.dropped_by_reason.iter();
     let reasons: Vec<String> = reasons
         .map(|(reason, count)| format!("{count} {reason}"))
@@ -216,7 +222,7 @@ fn failover_notes(entry: &TimelineEntry) -> impl Iterator<Item = String> {
         time(entry.failover.started_at),
         entry.failover.node
     );
-    [dropped, ended, missing]
+    [start, dropped, ended, missing]
         .into_iter()
         .flatten()
         .map(move |note| format!("{name}: {note}"))
