@@ -114,6 +114,12 @@ fn describe_list(list: FindingList) -> String {
     }
     parts.extend(gaps(&list.missing_nodes, list.evicted_clients));
     if list.total > 0 {
+        parts.extend(list.counted_since.map(|since| {
+            format!(
+                "Counts are complete only since {}, when a node last started.",
+                time(since)
+            )
+        }));
         parts.push("`troupemq client why ID` says what to do.".to_owned());
     }
     parts.join("\n\n").trim_start().to_owned()
