@@ -32,6 +32,8 @@ pub enum Outcome {
     Subscribed(Vec<bool>),
     /// For each filter whether it existed.
     Unsubscribed(Vec<bool>),
+    /// The number of entries that a purge has removed.
+    Purged(usize),
     Received {
         duplicate: bool,
     },

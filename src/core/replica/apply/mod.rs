@@ -259,15 +259,20 @@ impl State {
                 *seq,
                 refusal,
             ),
-            Command::Purge { owner, seqs } => self.purge(scope, owner, seqs),
+            Command::Purge { owner, seqs } => {
+                return Outcome::Purged(self.purge(scope, owner, seqs));
+            }
             Command::Discard { client, seqs } => {
-                self.purge(scope, &QueueOwner::Session(client.clone()), seqs)
+                let owner = QueueOwner::Session(client.clone());
+                return Outcome::Purged(self.purge(scope, &owner, seqs));
             }
             Command::DiscardDamaged { owner, epoch, seqs } => {
                 self.discard_damaged(scope, owner, *epoch, seqs)
             }
             Command::DropExcess { owner } => self.drop_excess(scope, owner),
-            Command::PurgeUnread { client, before } => self.purge_unread(scope, client, *before),
+            Command::PurgeUnread { client, before } => {
+                return Outcome::Purged(self.purge_unread(scope, client, *before));
+            }
             Command::TrimBacklog { backlog } => self.trim_backlog(*backlog),
             Command::DeleteRemoved { owner, through } => {
                 (self.queues).delete_removed(owner, *through, &mut self.dirty, &mut self.payloads)

@@ -222,9 +222,9 @@ impl State {
         scope: &mut Scope,
         client: &ByteString,
         before: u64,
-    ) {
+    ) -> usize {
         let Some(session) = self.sessions.get(client) else {
-            return;
+            return 0;
         };
         let before = before.min(self.next_backlog_position());
         let former = session.queue.cursors().to_vec();
@@ -244,6 +244,7 @@ impl State {
         let owner = QueueOwner::Session(client.clone());
         self.recount_excess(&owner);
         count_tally(scope, &owner, purged, RemovalReason::Purged);
+        purged.messages()
     }
 
     /// Takes an entry from the cursors that have it unread. Returns their sessions in order, each with

@@ -183,12 +183,13 @@ impl State {
         scope: &mut Scope,
         owner: &QueueOwner,
         seqs: &[u64],
-    ) {
+    ) -> usize {
         let Some((queue, _)) = self.queue_and_head(owner) else {
-            return;
+            return 0;
         };
         let allowed = queue.discardable_among(seqs);
-        self.remove_entries(scope, owner, &allowed, RemovalReason::Purged);
+        self.remove_entries(scope, owner, &allowed, RemovalReason::Purged)
+            .len()
     }
 
     /// Drops entries by `acknowledge`, and reports them as not readable by their receiver.
