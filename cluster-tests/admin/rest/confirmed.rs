@@ -88,7 +88,10 @@ async fn a_purge_of_a_client_spares_later_messages_and_a_later_session() {
         let first = slow.message().await;
         let up_to = counted(&api, &format!("{path}/count"), "count", 5).await;
         publisher.publish(&id, b"later", AtLeastOnce).await;
-        assert_eq!(api.delete(&format!("{path}?{up_to}")).await, removed(4));
+        let purge = format!("{path}?{up_to}");
+        let (one, two) = tokio::join!(api.delete(&purge), api.delete(&purge));
+        let counts = [one, two].map(|(_, answer)| answer["removed"].as_u64().unwrap());
+        assert_eq!(counts[0] + counts[1], 4, "{id}");
         slow.puback(&first).await;
         assert_eq!(slow.text().await, "later", "{id}");
 
@@ -97,7 +100,7 @@ async fn a_purge_of_a_client_spares_later_messages_and_a_later_session() {
         for _ in 0..3 {
             publisher.publish(&id, b"new", AtLeastOnce).await;
         }
-        assert_eq!(api.delete(&format!("{path}?{up_to}")).await, removed(0));
+        assert_eq!(api.delete(&purge).await, removed(0));
         refused(api.delete(&format!("{path}?upTo=")).await, 400, "upTo");
     }
 

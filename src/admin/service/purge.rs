@@ -151,16 +151,19 @@ impl Admin {
             let identity = state.identity(owner.subject())?;
             Some((identity, before, state.unread_before(client, before)))
         };
-        let Some((identity, before, count @ 1..)) = self.read(shard, read)? else {
+        let Some((identity, before, 1..)) = self.read(shard, read)? else {
             return Ok(0);
         };
         let client = client.clone();
         let command = identity.guard(Command::PurgeUnread { client, before });
-        let outcome = self.cluster.submit(shard, command).await?;
-        Ok(if outcome == replica::Outcome::Stale {
-            0
-        } else {
-            count
+        self.submit_purge(shard, command).await
+    }
+
+    /// Returns the number of removed entries. Another purge or the receiver may have come first.
+    async fn submit_purge(&self, shard: ShardId, command: Command) -> Result<usize, ApiError> {
+        Ok(match self.cluster.submit(shard, command).await? {
+            replica::Outcome::Purged(count) => count,
+            _ => 0,
         })
     }
 
@@ -187,7 +190,6 @@ impl Admin {
                 return Ok(removed);
             };
             after = *last;
-            let count = seqs.len();
             let command = match owner {
                 QueueOwner::Client(client) => Command::Discard {
                     client: client.clone(),
@@ -198,10 +200,7 @@ impl Admin {
                     seqs,
                 },
             };
-            if self.cluster.submit(shard, identity.guard(command)).await? != replica::Outcome::Stale
-            {
-                removed += count;
-            }
+            removed += self.submit_purge(shard, identity.guard(command)).await?;
         }
     }
 
