@@ -17,10 +17,13 @@ async fn abandoned_sessions_findings_and_in_memory_queues_have_further_pages() {
     let ids = ["a", "b", "c", "d", "e"];
     let options = Options::v5("slow").receive_maximum(1).manual_ack();
     let mut slow = Client::subscribed(node.mqtt(), &options, &["t"]).await;
+    // A client that closes its socket first would have no finding.
+    let mut clients = Vec::new();
     for id in ids {
         let mut client = Client::connect(node.mqtt(), &Options::v5(id).persistent()).await;
         client.publish("t", id.as_bytes(), AtLeastOnce).await;
         api.delete(&format!("mqtt/clients/{id}/connection")).await;
+        clients.push(client);
     }
     slow.message().await;
     for (path, field, expected) in [

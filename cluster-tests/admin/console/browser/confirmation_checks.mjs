@@ -156,7 +156,7 @@ async function bans() {
   await other("POST", "mqtt/bans", { clientId: "padded " });
   await connect("car-5");
   await open("Bans");
-  await main.getByRole("row", { name: "padded Client id" }).locator(".space").waitFor({ state: "attached" });
+  await main.getByRole("row", { name: /^padded.* Client id/ }).locator(".space").waitFor({ state: "attached" });
   await button("Ban").click();
   await review("127.0.0.1", /bans the address 127.0.0.1, and closes 3 connections/);
   await review("thief", /banned already without an end \(ci: stolen\).*ends in 1 h/);
