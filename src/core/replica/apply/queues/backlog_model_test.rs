@@ -208,7 +208,10 @@ impl Model {
                     .clone()
                     .map_or_else(|| fetch().run().unwrap(), |it| vec![it]);
                 assert_eq!(more[0].seq, found.seq);
-                entries.extend(more);
+                // The disk may still have entries that were removed.
+                let is_queued =
+                    |it: &QueueEntry| read.found.iter().any(|found| found.seq == it.seq);
+                entries.extend(more.into_iter().filter(is_queued));
             }
             unnumbered(entries)
         });
