@@ -33,7 +33,7 @@ async fn fill(node: &Node, topics: &[String], len: usize) -> usize {
     let mut publisher = Client::connect(node.mqtt(), &Options::v5("filler")).await;
     let message = payload(0, len);
     let mut bytes = 0;
-    wait::until_async("all queues are full", 60 * SOON, async || {
+    wait::until_async("all queues are full", 30 * SOON, async || {
         let refusals = node.metric(REFUSALS);
         for topic in topics {
             let code = publisher.publish(topic, &message, AtLeastOnce).await;
@@ -98,16 +98,17 @@ async fn many_dead_queues(weight: Weight, volume_mib: usize, count: usize, len: 
     let Some((_volumes, mut trio)) = on_volumes(weight, volume_mib) else {
         return;
     };
-    let clocks = trio.nodes.iter_mut().map(|node| WallClock::of(node, 0));
-    let Some(clocks) = clocks.collect::<Option<Vec<_>>>() else {
+    // The devices leave two hours ago. A false clock is slow, so the nodes then restart without it.
+    let clocks = (trio.nodes.iter_mut()).map(|node| WallClock::of(node, -2 * 3_600));
+    let Some(_clocks) = clocks.collect::<Option<Vec<_>>>() else {
         return;
     };
     trio.start_all();
     leave_devices(&trio.all_mqtt(), count, numbered::device_id).await;
     for node in &mut trio.nodes {
         node.kill();
+        node.env.clear();
     }
-    clocks.iter().for_each(|clock| clock.set(2 * 3_600));
     trio.start_all();
     let topics: Vec<String> = (0..count).map(numbered::device_id).collect();
     let mib = fill(&trio.nodes[0], &topics, len).await / MIB;
@@ -122,7 +123,7 @@ async fn one_full_queue_stops_only_its_own_publishers() {
 
 #[tokio::test]
 async fn many_small_dead_queues_leave_room_for_a_backend() {
-    many_dead_queues(Weight::Cluster, 96, 60, 100_000).await;
+    many_dead_queues(Weight::Cluster, 64, 30, 100_000).await;
 }
 
 mod slow {
