@@ -80,9 +80,10 @@ class Production(ReleaseTest):
             victim = next(pod for pod, machine in machines.items() if machine not in spared)
             survivor = next(pod for pod, machine in machines.items() if machine == "machine1")
             until("the fleet publishes", lambda: metric(pods[victim], "com_hivemq_messages_incoming_publish_count") > 40)
+            self.assertIn(victim, self.release.ready_pods())
+            started = time.monotonic()
             run(CONTROL, "power-off", machines[victim])
             try:
-                started = time.monotonic()
                 self.assertEqual(self.unanswered("near"), 0)
                 self.assertGreater(self.unanswered("troupemq"), 0)
                 until("the Service drops the dead pod", lambda: victim not in self.release.ready_pods())
