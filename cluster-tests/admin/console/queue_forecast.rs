@@ -64,6 +64,7 @@ fn assert_shown(node: &Node, api: SocketAddr, state: &str, command: &str) {
     }
     let status = node.status().expect("a status");
     assert_eq!(status["queue_forecasts"][0]["command"], command);
+    assert_eq!(status["queue_forecasts"].get(1), None);
     let (series, _) = gauge(node).expect("a series");
     assert!(series.contains(command), "{series}");
     wait::until("the log has the warning", SOON, || {
@@ -165,6 +166,21 @@ async fn a_full_shared_subscription_is_named_and_freed() {
     forget(&node, "worker", "$share/g/t").await;
     let command = "troupemq shared purge '$share/g/t'";
     fill_and_free(&node, api, "shared-subscription", command).await;
+}
+
+#[tokio::test]
+async fn a_full_backlog_is_named_once_and_its_command_spares_other_sessions() {
+    let _permit = acquire(Weight::Node);
+    let (node, api) = small_node("");
+    for number in 0..10 {
+        forget(&node, &format!("device-{number}"), "t").await;
+    }
+    forget(&node, "bystander", "other").await;
+    let command = "troupemq client abandoned --subscription=t --offline-for 0s --delete";
+    fill_and_free(&node, api, "backlog", command).await;
+    let left = get(api, "mqtt/abandoned-sessions?offlineSeconds=0");
+    assert_eq!(left["total"], 1, "{left}");
+    assert_eq!(left["items"][0]["clientId"], "bystander");
 }
 
 #[tokio::test]

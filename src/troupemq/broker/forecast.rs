@@ -2,6 +2,8 @@
 //!
 //! Every node does this from its own replicas, so no failover interrupts it.
 
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -76,22 +78,26 @@ fn sample(
         .filter_map(|shard| cluster.read(ShardId(shard), |it| it.largest_queues(QUEUES_MAX)))
         .flatten()
         .collect();
-    largest.sort_by_key(|(_, bytes)| std::cmp::Reverse(*bytes));
-    largest.truncate(QUEUES_MAX);
-    let mut owners: Vec<_> = largest.into_iter().map(|(owner, _)| owner).collect();
-    owners.retain(|owner| !history.queues().any(|known| known == owner));
-    let spaces: Vec<_> = (history.queues().cloned().chain(owners))
-        .filter_map(|owner| Some((node.queue_space(&owner)?, owner)))
-        .filter(|(space, _)| space.bytes > 0)
+    largest.sort_by_key(|(_, bytes)| Reverse(*bytes));
+    let others = largest.into_iter().map(|(owner, _)| owner);
+    // One session stands for all that share the backlog of a filter.
+    let mut names = BTreeSet::new();
+    let queues: Vec<_> = (history.queues().cloned().chain(others))
+        .filter_map(|owner| {
+            let space = node.queue_space(&owner).filter(|it| it.bytes > 0)?;
+            let receiver = backlog_of(node, cluster, &owner).or_else(|| receiver(&owner))?;
+            let is_new = names.insert((receiver.kind(), receiver.name().to_owned()));
+            is_new.then_some((owner, space, receiver))
+        })
         .collect();
-    let sizes: Vec<_> = (spaces.iter())
-        .map(|(space, owner)| (owner.clone(), space.bytes))
+    let sizes: Vec<_> = (queues.iter())
+        .map(|(owner, space, _)| (owner.clone(), space.bytes))
         .collect();
     let shards = cluster.local_shards().iter();
     history.sample(elapsed_ms, shards.map(|it| it.stored_bytes()).sum(), &sizes);
 
     let mut found = Vec::new();
-    for (space, owner) in spaces {
+    for (owner, space, receiver) in queues {
         let limit = if space.shortage == Shortage::QueueBytes {
             Limit::Fixed(space.full_bytes)
         } else {
@@ -102,16 +108,37 @@ fn sample(
         } else {
             (history.full_in_ms(&owner, limit)).map(|ms| ms.div_ceil(1000).max(1))
         };
-        found.extend(full_in_s.map(|seconds| (seconds, std::cmp::Reverse(space.bytes), owner)));
+        if let Some(full_in_s) = full_in_s {
+            let forecast = Forecast {
+                receiver,
+                full_in_s,
+            };
+            found.push((forecast, space.bytes));
+        }
     }
-    found.sort_unstable();
-    let forecasts = found.into_iter().filter_map(|(full_in_s, _, owner)| {
-        Some(Forecast {
-            receiver: receiver(&owner)?,
-            full_in_s,
+    found.sort_by_key(|(forecast, bytes)| (forecast.full_in_s, Reverse(*bytes)));
+    let earliest = found.into_iter().take(FORECASTS_MAX);
+    earliest.map(|(forecast, _)| forecast).collect()
+}
+
+/// The backlog that an offline session shares with others, if that is most of its queue.
+fn backlog_of(node: &ServerContext, cluster: &Cluster, owner: &QueueOwner) -> Option<Receiver> {
+    let QueueOwner::Session(client) = owner else {
+        return None;
+    };
+    let shard = node.shard_of(client);
+    // An idle shard has no entry that would advance its time.
+    let replica = cluster.local_shards().get(usize::from(shard.0))?;
+    let now_ms = replica.clock.measured_ms().unwrap_or(0);
+    cluster.read(shard, |state| {
+        let (filter, sessions, bytes) = state.shared_filter(client)?;
+        let is_offline = state.stored_session(client)?.connection.is_none();
+        let is_most = bytes > state.queue_bytes(owner) / 2;
+        (is_offline && is_most && sessions > 1).then(|| Receiver::Backlog {
+            filter: filter.to_string(),
+            offline_s: state.offline_ms(client, now_ms) / 1000,
         })
-    });
-    forecasts.take(FORECASTS_MAX).collect()
+    })?
 }
 
 /// `None` for an internal queue that no command can name.
