@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::cursor::Link;
+use super::cursor::{DeliveryOptions, Link};
 use super::limits::{Bounds, StoredLimits};
 use super::on_disk::ReadAhead;
 use super::queue::{Pushed, Queue, QueueHead};
@@ -37,8 +37,8 @@ pub(crate) struct Queues {
     pub unlinked: Vec<Link>,
     entry_count: usize,
     footprint: u64,
-    /// The large queues, by `Size::class`.
-    large: BTreeSet<(u64, QueueOwner)>,
+    /// The large queues by `Size::class`: those that are not `Size::is_shared`, and those that are.
+    large: [BTreeSet<(u64, QueueOwner)>; 2],
 }
 
 /// What a queue adds to the counts of `Queues`.
@@ -48,6 +48,8 @@ struct Size {
     footprint: u64,
     /// The four highest bits of the bytes of a large queue, which seldom change. Otherwise 0.
     class: u64,
+    /// It is large, and most of its bytes are in one shared backlog.
+    is_shared: bool,
     needs_filling: bool,
 }
 
@@ -60,6 +62,9 @@ impl Size {
             entries: usize::from(!queue.is_backlog) * queue.len(),
             needs_filling: queue.needs_filling(),
             footprint: queue.footprint(),
+            is_shared: bytes >= LARGE_BYTES
+                && (queue.cursors().iter())
+                    .any(|it| it.options != DeliveryOptions::OWN && it.unread.bytes > bytes / 2),
             class: if bytes < LARGE_BYTES {
                 0
             } else {
@@ -93,9 +98,11 @@ impl Queues {
         self.footprint
     }
 
-    /// The owners of the large queues, from the largest on. The order is exact to an eighth.
-    pub(crate) fn largest(&self) -> impl Iterator<Item = &QueueOwner> {
-        self.large.iter().rev().map(|(_, owner)| owner)
+    /// The owners of the `max` largest queues that are mostly a shared backlog, and of the `max`
+    /// largest others. The order is exact to an eighth.
+    pub(crate) fn largest(&self, max: usize) -> impl Iterator<Item = &QueueOwner> {
+        let largest = (self.large.iter()).flat_map(move |it| it.iter().rev().take(max));
+        largest.map(|(_, owner)| owner)
     }
 
     /// Adds or removes entries, and updates the counts.
@@ -118,10 +125,10 @@ impl Queues {
         if after.needs_filling && !before.needs_filling {
             self.to_fill.push(owner());
         }
-        if before.class != after.class {
-            self.large.remove(&(before.class, owner()));
+        if (before.class, before.is_shared) != (after.class, after.is_shared) {
+            self.large[usize::from(before.is_shared)].remove(&(before.class, owner()));
             if after.class > 0 {
-                self.large.insert((after.class, owner()));
+                self.large[usize::from(after.is_shared)].insert((after.class, owner()));
             }
         }
     }
@@ -306,7 +313,7 @@ impl Queues {
     ) {
         self.entry_count = 0;
         self.footprint = 0;
-        self.large.clear();
+        self.large.iter_mut().for_each(BTreeSet::clear);
         for (owner, queue) in queues {
             self.resize(|| owner.clone(), Size::default(), Size::of(queue));
             due.change(None, queue.next_expiry_ms(), || DueKey::Queue(owner));

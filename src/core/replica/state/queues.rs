@@ -95,12 +95,11 @@ impl State {
     }
 
     /// Up to `max` of the largest queues with their bytes, from the largest on. It visits no others,
-    /// and leaves out those below 64 KiB.
+    /// and leaves out those below 64 KiB. The sessions that share backlogs have a `max` of their own,
+    /// because one backlog makes thousands of them large.
     pub fn largest_queues(&self, max: usize) -> Vec<(QueueOwner, u64)> {
         let with_bytes = |owner: &QueueOwner| Some((owner.clone(), self.queue_of(owner)?.bytes()));
-        let mut largest: Vec<_> = (self.queues.largest().take(max))
-            .filter_map(with_bytes)
-            .collect();
+        let mut largest: Vec<_> = self.queues.largest(max).filter_map(with_bytes).collect();
         largest.sort_by_key(|(_, bytes)| std::cmp::Reverse(*bytes));
         largest
     }

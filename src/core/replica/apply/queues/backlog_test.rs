@@ -299,6 +299,21 @@ fn a_fleet_that_outgrows_one_command_moves_its_cursors_once() {
 }
 
 #[test]
+fn the_sessions_of_a_backlog_hide_no_smaller_queue_among_the_largest() {
+    let disk = Disk::default();
+    let mut bench = fleet(&disk, 9);
+    let large = |topic| with_payload(&message(topic), vec![0; 10_000].into());
+    (0..10).for_each(|_| broadcast(&mut bench, large("t"), 9));
+    bench.connect(connect("backend", on(1, 1, 1_000)));
+    for _ in 0..7 {
+        bench.enqueue("backend", &large("other"));
+    }
+    let largest = bench.state.largest_queues(2);
+    assert_eq!(largest.len(), 3);
+    assert_eq!(largest[2].0, QueueOwner::Session("backend".into()));
+}
+
+#[test]
 fn a_backlog_is_deleted_in_steps_after_its_last_session_except_what_a_closed_cursor_needs() {
     let disk = Disk::default();
     let mut bench = fleet(&disk, 9);
