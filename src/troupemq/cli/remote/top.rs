@@ -193,7 +193,7 @@ fn frame(url: &str, overview: &Overview, failovers: &[TimelineEntry]) -> String 
 
 /// The lines below the table that explain the start and the losses of a failover.
 fn failover_notes(entry: &TimelineEntry) -> impl Iterator<Item = String> {
-    let start = entry.failover.start.map(|start| {
+    let start = entry.start.map(|start| {
         String::from(match start {
             FailoverStart::Estimated => "the start is an estimate, so the times are upper bounds",
             FailoverStart::MajorityLost => "the node kept running, but reached no majority",
