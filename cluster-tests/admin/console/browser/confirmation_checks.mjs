@@ -29,7 +29,7 @@ async function until(holds) {
 }
 
 let password;
-const connect = (clientId, options = {}, broker = brokers[0]) => mqtt.connectAsync(broker, { protocolVersion: 5, clientId, username: "fleet", password, reconnectPeriod: 0, ...options });
+const connect = (clientId, options = {}, broker = brokers[0]) => mqtt.connectAsync(broker, { protocolVersion: 5, clientId, username: "fleet", password, reconnectPeriod: 0, keepalive: 0, ...options });
 
 /** Opens a dialog, lets something happen once it shows `text`, and confirms it. */
 async function confirmAfter(name, text, meanwhile, within = main) {
@@ -55,6 +55,14 @@ async function purge(publisher) {
   acknowledgements[0]();
   await until(() => received.length > 1);
   assert.deepEqual(received, ["bad", "later"]);
+  await worker.endAsync(true);
+}
+
+async function disconnect() {
+  await connect("twice", { properties: { sessionExpiryInterval: 3600 } });
+  await go("client?id=twice");
+  await confirmAfter("Disconnect", "The connection is closed", () => other("DELETE", "mqtt/clients/twice/connection"));
+  await sees("twice was offline already.", toast);
 }
 
 async function abandonedSessionsAndFindings() {
@@ -158,7 +166,7 @@ async function bans() {
   await open("Bans");
   await main.getByRole("row", { name: /^padded.* Client id/ }).locator(".space").waitFor({ state: "attached" });
   await button("Ban").click();
-  await review("127.0.0.1", /bans the address 127.0.0.1, and closes 3 connections/);
+  await review("127.0.0.1", /bans the address 127.0.0.1, and closes 2 connections/);
   await review("thief", /banned already without an end \(ci: stolen\).*ends in 1 h/);
   await inspect("dialog-ban");
   await review("car-5 ", "bans the client id car-5, and closes 1 connection.");
@@ -249,6 +257,7 @@ await run(async () => {
   await sees("Clients can connect.");
   await purge(publisher);
   await abandonedSessionsAndFindings();
+  await disconnect();
   await retained(publisher);
   await conflicts();
   await bans();

@@ -55,8 +55,8 @@ export async function inspect(name) {
     await page.emulateMedia({ colorScheme });
     await picture(colorScheme);
   }
-  const scrolls = (table) => table.querySelector("td.actions") && table.scrollWidth > table.clientWidth + 1;
-  for (const table of await main.locator(".table").elementHandles()) assert.ok(!(await table.evaluate(scrolls)), `${name} has no room for its buttons`);
+  const areInView = (buttons) => buttons.every((it) => it.getBoundingClientRect().right <= it.closest(".table").getBoundingClientRect().right + 1);
+  assert.ok(await main.locator("td.actions button").evaluateAll(areInView), `${name} cuts off its buttons`);
   await page.setViewportSize(PHONE);
   const overflow = await page.evaluate(() => document.documentElement.scrollWidth - innerWidth);
   await picture("phone");

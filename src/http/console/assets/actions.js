@@ -38,7 +38,7 @@ export function banAction(context, then, clientId = "") {
         "Ban by",
         "by",
         [
-          ["", "Address if it is one, otherwise client id"],
+          ["", "Detect from the text"],
           ["clientId", "Client id"],
           ["address", "IP address or network"],
         ],

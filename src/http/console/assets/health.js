@@ -204,7 +204,7 @@ function sentence(warning) {
  */
 export function nodeTable(overview, ...more) {
   /** @type {(value: (reading: NonNullable<ClusterNode["reading"]>) => Child) => (node: ClusterNode) => Child} */
-  const measured = (value) => (node) => (node.reading ? value(node.reading) : dim("unknown"));
+  const measured = (value) => (node) => (node.reading ? value(node.reading) : dim("–"));
   return table(overview.nodes, (node) => node.name, [
     [
       "Node",

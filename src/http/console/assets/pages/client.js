@@ -72,10 +72,14 @@ export default function client(context) {
         will(),
       ],
       run: async ({ prevent }) => {
+        // The API answers the same whether or not there was a connection.
+        const { connection } = await api.get(`${path}/connection`);
         await api.send("DELETE", `${path}/connection`, {
           query: { preventWillMessage: Boolean(prevent) },
         });
-        return `Disconnected ${id}.`;
+        return connection.connected === false
+          ? `${id} was offline already.`
+          : `Disconnected ${id}.`;
       },
       then,
     });

@@ -131,8 +131,10 @@ function failover(failover) {
   const isEstimate = isOwnRecord || failover.start === "ESTIMATED";
   const since = (/** @type {string} */ at) =>
     format.duration(Date.parse(at) - Date.parse(startedAt));
-  const after = (/** @type {string} */ at) =>
-    isSoon(at) ? `under ${RESOLUTION_MS} ms` : `${isEstimate ? "up to " : ""}${since(at)}`;
+  const after = (/** @type {string} */ at) => {
+    if (isSoon(at)) return `under ${RESOLUTION_MS} ms`;
+    return isEstimate ? `up to ${since(at).replaceAll(" ", "\u00a0")}` : since(at);
+  };
   const offset = (/** @type {string} */ at) =>
     isSoon(at) ? `< ${RESOLUTION_MS} ms` : `+${since(at)}`;
   const isUncounted = clients.incomplete && clients.disconnected === 0;
