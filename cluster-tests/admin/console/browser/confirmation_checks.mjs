@@ -108,9 +108,10 @@ async function retained(publisher) {
   await sees("Deleted 54 retained messages.", toast);
 
   await open("Publish and subscribe");
+  await sees("Not subscribed.");
   await page.getByLabel("Topic filter").fill(" ok/later ");
   await button("Subscribe").click();
-  await sees("Subscribed");
+  await button("Unsubscribe").waitFor();
   await publisher.publishAsync("ok/later", "y", { qos: 1, retain: true, properties: { userProperties: { unit: "bar" } } });
   await region("Messages").getByRole("row", { name: /Yes.*unit = bar/ }).waitFor();
   await page.getByLabel("Topic", { exact: true }).fill("ok/later");
