@@ -22,6 +22,7 @@ use crate::env::clock::monotonic_ms;
 use crate::hooks::Hooks;
 use crate::raft::Payload;
 use crate::raft::state_machine::Machine;
+use crate::replica::broadcast::PART_TARGETS;
 use crate::replica::event::{Applied, Event};
 use crate::replica::footprint::Footprint;
 use crate::replica::{
@@ -357,6 +358,7 @@ fn is_unbounded(command: &Command) -> bool {
                     **command,
                     Command::Channel(_)
                         | Command::Purge { .. }
+                        | Command::PurgeUnread { .. }
                         | Command::DiscardDamaged { .. }
                         | Command::DropExcess { .. }
                         | Command::RemoveAbandoned { .. }
@@ -367,6 +369,8 @@ fn is_unbounded(command: &Command) -> bool {
             Command::NodeDown { .. }
                 | Command::RemoveGroup { .. }
                 | Command::RemoveSession { .. }
+                | Command::DeleteRemoved { .. }
+                | Command::TrimBacklog { .. }
                 | Command::Whole { .. }
                 | Command::Declare(_)
                 | Command::SetLimits(_)
@@ -380,9 +384,9 @@ impl Machine for Shard {
         let Payload::Shard(proposal) = payload else {
             return false;
         };
-        let has_unbounded = |batch: &Batch| batch.commands.iter().any(is_unbounded);
-        self.disk.was_read.swap(false, Ordering::Relaxed)
-            || proposal.batches.iter().any(has_unbounded)
+        let is_slow = |it: &Command| is_unbounded(it) || it.target_count() >= PART_TARGETS / 4;
+        let has_slow = |batch: &Batch| batch.commands.iter().any(is_slow);
+        self.disk.was_read.swap(false, Ordering::Relaxed) || proposal.batches.iter().any(has_slow)
     }
 
     fn apply(&self, index: u64, payload: &Payload) {
