@@ -20,10 +20,10 @@ const ACTOR: &[&str] = &[
     "mod",
 ];
 const REPLICA: &[&str] = &[
-    "footprint format/damaged ids message rules since",
+    "footprint format/damaged ids message since",
     "meta",
     "records",
-    "due presence",
+    "due presence rules",
     "payloads",
     "queues",
     "sessions",
