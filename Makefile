@@ -161,7 +161,7 @@ test: test-first-build ## Run most unit tests, MQTT's conformance, the releases'
 	@cat target/conformance/*.txt
 	@echo "Left out: the crates $(SECOND_TIER_CRATES:troupemq-%=src/%), most tests of the simulator and of real clusters,"
 	@echo "and all that need root, a Cargo feature or third-party programs."
-	@echo "make test-rest runs those now, and make test-all runs both. They install Debian packages; see docs/testing.md."
+	@echo "make test-rest runs those now, and make test-all runs both. They install Debian packages; see CONTRIBUTING.md."
 
 test-all: ## Run the tests of make test and all others: the simulator, faults, third-party clients and servers
 test-rest: ## After make test, run the tests that it left out
@@ -395,7 +395,7 @@ test-peers:
 	  if [ $$program = mongod ] && [ -n "$(TROUPEMQ_TEST_MONGODB_URI)$(TROUPEMQ_MONGOD)" ]; then continue; fi; \
 	  if [ -x $$folder/bin/$$program ] || command -v $$program >/dev/null; then continue; fi; \
 	  if ! $(CONDA_INSTALL) $$folder $$package; then \
-	    echo "The tests that need $$program are skipped: it could not be installed (see docs/testing.md)" | tee $$folder.skipped >&2; \
+	    echo "The tests that need $$program are skipped: it could not be installed (see CONTRIBUTING.md)" | tee $$folder.skipped >&2; \
 	    [ -z "$(CI)" ]; \
 	  fi; \
 	done

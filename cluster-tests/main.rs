@@ -1,6 +1,6 @@
 //! Black-box tests. They start the built binary as real processes and drive it with real clients.
 //!
-//! `harness` starts nodes and waits for conditions. docs/testing.md describes the other modules.
+//! `harness` starts nodes and waits for conditions. CONTRIBUTING.md describes the other modules.
 //! `make test-all` installs what they need, and `TROUPEMQ_BIN` names another binary to test.
 
 #![allow(

@@ -1,10 +1,9 @@
-//! Checks that every known HiveMQ metric is served, or that docs/hivemq-metrics.md explains why
-//! not.
+//! Checks that every known HiveMQ metric is served, or that docs/migrating.md explains why not.
 
 use super::naming::prometheus_name;
 use super::{AddonCounter, Metrics};
 
-const GUIDE: &str = include_str!("../../docs/hivemq-metrics.md");
+const GUIDE: &str = include_str!("../../docs/migrating.md");
 
 /// Names below `com.hivemq.`. Braces list alternatives. A trailing `*` stands for undocumented
 /// names.

@@ -30,14 +30,13 @@ const KUBERNETES: [(&str, &str, [&str; 2]); 2] = [
         ["{{ `", "` }}"],
     ),
 ];
-pub(crate) const FILES: [&str; 9] = [
+pub(crate) const FILES: [&str; 8] = [
     ALERTS,
     "config/monitoring/dashboard.json",
     "docs/monitoring.md",
     "docs/metrics.md",
     "docs/connectors.md",
-    "docs/hivemq-metrics.md",
-    "docs/undelivered.md",
+    "docs/migrating.md",
     KUBERNETES[0].0,
     KUBERNETES[1].0,
 ];

@@ -17,7 +17,7 @@ pub(crate) enum ClosedBy {
     Unknown,
 }
 
-/// `None` means that the observation cannot tell. docs/lab-reference.md describes the fields.
+/// `None` means that the observation cannot tell. docs/lab.md describes the fields.
 #[derive(Debug, Clone, Serialize)]
 pub(crate) struct Report {
     pub(crate) connection: u64,

@@ -59,7 +59,7 @@ impl CustomSection for RateLimitSettings {
                 .repeated()
                 .if_absent("none"),
         ];
-        let intro = "Slows down clients that publish too fast, without dropping messages. See [rate-limits.md](rate-limits.md).";
+        let intro = "Slows down clients that publish too fast, without dropping messages. See [limits.md](limits.md#client-rate-limits).";
         Section::new("client-rate-limits", "Client rate limits", intro)
             .rules(rules)
             .examples(
