@@ -211,6 +211,14 @@ impl Rule {
         }
     }
 
+    /// For a choice whose absence means something other than its first word.
+    pub(crate) fn without_default(self) -> Self {
+        Self {
+            default: None,
+            ..self
+        }
+    }
+
     /// Describes constraints on the value that the section's reader enforces.
     pub fn format(self, description: impl Into<String>) -> Self {
         Self {

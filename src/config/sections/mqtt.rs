@@ -351,9 +351,10 @@ fn messaging_rules() -> Vec<Rule> {
             STRATEGY,
             DISCARD_OLDEST,
             "Whether a queue at `max-queue-size` drops the new or the oldest message. Either is reported on `$dropped`. With `reject`, which \
-             HiveMQ lacks, a full stored queue drops the new message and its publisher gets Quota exceeded (0x97). \
-             The default applies only if `max-queue-size` is set.",
+             HiveMQ lacks, a full stored queue drops the new message and its publisher gets Quota exceeded (0x97).",
         )
+        .without_default()
+        .if_absent("none, or `discard` if `max-queue-size` is set")
         .hivemq()
         .prints(|s| {
             if s.mqtt.queues.is_unlimited {
