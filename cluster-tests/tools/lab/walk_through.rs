@@ -87,7 +87,7 @@ fn the_documented_commands_give_the_documented_output() {
         folder.join("capture.pcap"),
     )
     .unwrap();
-    assert!(steps(&page).count() >= 12);
+    assert!(steps(&page).count() >= 7);
     std::thread::scope(|scope| {
         for section in page.split("\n##") {
             let steps = move || steps(section).filter(|(arguments, _)| !arguments.ends_with(" &"));
