@@ -34,6 +34,16 @@ fn node() -> Node {
     })
 }
 
+/// The connects of the subscribers may be published after their own subscriptions.
+async fn next_event_topic(events: &mut Client) -> String {
+    loop {
+        let topic = events.message().await.topic.to_string();
+        if !matches!(topic.rsplit('/').next(), Some("told" | "heard" | "events")) {
+            return topic;
+        }
+    }
+}
+
 #[tokio::test]
 async fn a_message_prevented_inbound_is_acknowledged_and_not_delivered() {
     let _permit = acquire(Weight::Node);
@@ -51,7 +61,7 @@ async fn a_message_prevented_inbound_is_acknowledged_and_not_delivered() {
             let mut publisher = Client::connect(node.mqtt(), &options).await;
             // Inbound rules do not apply to events, although `#` is prevented for this client.
             assert_eq!(
-                &*events.message().await.topic,
+                next_event_topic(&mut events).await,
                 format!("$client-events/all/client-id/{id}")
             );
             for qos in ALL_QOS {
