@@ -2,7 +2,6 @@
 
 use super::{counted_bytes, default_trio};
 use crate::admin::backup::api as backup;
-use crate::admin::rest::api;
 use crate::harness::client::Options;
 use crate::harness::kit::DROPPED;
 use crate::harness::large::{self, LONG};
@@ -23,7 +22,10 @@ struct Fleet {
 impl Fleet {
     async fn leave(mut trio: Trio, sessions: usize) -> Self {
         for node in &mut trio.nodes {
-            api::enable(&mut node.config);
+            // The queues keep their default, which `with_api` replaces.
+            let mqtt = std::mem::take(&mut node.config.mqtt);
+            backup::with_api(&mut node.config);
+            node.config.mqtt = mqtt;
         }
         trio.start_all();
         leave_devices(&trio.all_mqtt(), sessions, |_| TOPIC.to_owned()).await;
