@@ -89,17 +89,18 @@ fn one_part_is_in_flight_and_only_its_own_publisher_waits() {
     assert!(broadcast.try_recv().is_err());
     publish(&mut pending, "a", 1, 1);
     publish(&mut pending, "b", 1, 1);
-    let end = Command::Disconnect {
+    let end = |will| Command::Disconnect {
         client: "a".into(),
         connection: ConnectionRef::OPERATOR,
         initiator: Initiator::Client,
         reason_code: None,
-        will: true,
+        will,
         session_expiry_interval_s: None,
         sent_seq: 0,
     };
-    pending.push(Cut::Small(end), None, 0).unwrap();
-    assert_eq!(round_trips(&mut pending), ["bA", "A", "Aa."]);
+    pending.push(Cut::Small(end(false)), None, 0).unwrap();
+    pending.push(Cut::Small(end(true)), None, 0).unwrap();
+    assert_eq!(round_trips(&mut pending), ["b.A", "A", "Aa."]);
     assert_eq!(broadcast.try_recv().unwrap().unwrap().outcome, refused);
 }
 

@@ -432,7 +432,7 @@ impl Pending {
             return Some(publisher).filter(is_in_bulk);
         }
         // The Will of a client must not overtake its broadcast.
-        let client = ending_client(command).filter(is_in_bulk)?;
+        let client = ending_with_will(command).filter(is_in_bulk)?;
         let is_own = |bulk: &Bulk| bulk.targets > 0 && bulk.publisher.as_ref() == Some(client);
         self.bulk.iter().any(is_own).then_some(client)
     }
@@ -938,10 +938,12 @@ fn publisher(command: &Command) -> Option<&ByteString> {
     }
 }
 
-fn ending_client(command: &Command) -> Option<&ByteString> {
+/// The client of a `Disconnect` that publishes its Will. No other may wait, because a `Connect` that
+/// overtook it would publish the discarded Will.
+fn ending_with_will(command: &Command) -> Option<&ByteString> {
     match command {
-        Command::Disconnect { client, .. } => Some(client),
-        Command::Unheard(command) => ending_client(command),
+        Command::Disconnect { client, will, .. } => will.then_some(client),
+        Command::Unheard(command) => ending_with_will(command),
         _ => None,
     }
 }
