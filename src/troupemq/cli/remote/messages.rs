@@ -161,7 +161,9 @@ pub(super) fn publish(arguments: &PubArgs) -> Result<(), Error> {
     });
     let api = Api::connect(&arguments.api)?;
     let answer = api.json(api.request(Method::POST, "mqtt/publish").json(&body))?;
-    let text = if answer["matched"] == false {
+    let text = if answer["deletedRetained"] == true {
+        "published, and deleted the topic's retained message"
+    } else if answer["matched"] == false {
         "published; no subscription matched"
     } else {
         "published"
