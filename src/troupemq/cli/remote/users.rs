@@ -662,7 +662,7 @@ pub(super) fn rule_row(role: &str, permission: &RolePermission) -> [String; 6] {
         qos,
         retain,
         shared + &group.unwrap_or_default(),
-        or_dash(Some(&permission.topic).filter(|topic| !topic.is_empty())),
+        or_dash(Some(output::name(&permission.topic)).filter(|topic| !topic.is_empty())),
     ]
 }
 
