@@ -110,6 +110,14 @@ export function visible(text) {
 }
 
 /**
+ * Like `visible`, and marks the spaces around a name where it can have no markup.
+ * @param {string} text
+ */
+export function marked(text) {
+  return visible(text).replaceAll(/^ +| +$/g, (spaces) => "␣".repeat(spaces.length));
+}
+
+/**
  * Like `visible`, but keeps line breaks and tabs.
  * @param {string} text
  */

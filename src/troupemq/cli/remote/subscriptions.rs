@@ -87,7 +87,7 @@ pub(super) fn search(arguments: &SubscriptionsArgs) -> Result<(), Error> {
             it.client_id,
             state(it.connected),
             qos(it.subscription.qos),
-            it.subscription.topic_filter,
+            output::name(&it.subscription.topic_filter),
         ]
     };
     output::print_list(

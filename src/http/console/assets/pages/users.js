@@ -197,7 +197,7 @@ function roleBoxes(user, roles) {
       "There are none yet. Without a role, a user can connect, but not publish or subscribe.",
     );
   return [...offered].map((id) =>
-    field(format.visible(roleLabel(user, id)), "role", {
+    field(format.marked(roleLabel(user, id)), "role", {
       type: "checkbox",
       value: id,
       checked: user ? user.roles.includes(id) : roles.length === 1,
@@ -475,7 +475,7 @@ function importAction(context, then) {
       field("File", "file", { type: "file", required: true }),
       choice("Role for users without one", "role", [
         ["", "None"],
-        ...roles.map(({ id }) => /** @type {[string, string]} */ ([id, format.visible(id)])),
+        ...roles.map(({ id }) => /** @type {[string, string]} */ ([id, format.marked(id)])),
       ]),
       field("Generate and download passwords for new users without one", "generate", {
         type: "checkbox",
