@@ -217,8 +217,9 @@ impl Model {
         });
         assert_eq!(found, expected);
         let index = self.draw.below(window as u64) as usize;
+        let can_expire = |it: &Message| it.message_expiry_interval.is_some();
         let step = match (self.draw.below(8), &expected[index]) {
-            (0, entry) if entry.message.is_some() => QueueStep::Expired,
+            (0..2, entry) if entry.message.as_deref().is_some_and(can_expire) => QueueStep::Expired,
             (_, entry) if entry.message.is_some() && entry.qos == QoS::ExactlyOnce => {
                 QueueStep::Received
             }
