@@ -338,6 +338,7 @@ impl Model {
         let from_records = self.twin.reloaded();
         assert_eq!(from_records.sessions, twin.sessions);
         assert_eq!(from_records.due, twin.due);
+        self.shared.state.allow_inline_sessions();
         self.disk.write(&mut self.shared.state);
         let restored = restore(&export(&self.shared.state, &self.disk), self.plain.now_ms);
         for name in (0..SESSIONS).map(client) {
@@ -352,6 +353,8 @@ impl Model {
     }
 
     fn write_or_restart(&mut self) {
+        // Without this, a restart loses the times of presence.
+        self.shared.state.allow_inline_sessions();
         let choice = self.draw.below(20);
         if choice < 5 {
             self.disk.write(&mut self.shared.state);
