@@ -10,7 +10,7 @@ use super::api::{Api, CommonArgs, parse, segment};
 use super::diagnosis::{Check, Why};
 use super::missing::Missing;
 use super::output::{self, or_dash, table, time, visible};
-use super::queue::{self, Peek};
+use super::queue::{self, Peek, Removal};
 use super::reauthorize::Reauthorize;
 use troupemq_admin::rest::model::{ClientDetails, ClientItem, MessageView, QosName, Subscription};
 use troupemq_http::console::model::{ClientEvent, ClientEventType};
@@ -82,6 +82,8 @@ enum ClientCommand {
         /// The client ID
         #[arg(value_name = "ID")]
         id: String,
+        #[command(flatten)]
+        removal: Removal,
     },
 }
 
@@ -195,14 +197,19 @@ pub(super) fn run(arguments: &ClientArgs) -> Result<(), Error> {
                 )))
             })
         }
-        ClientCommand::Disconnect(ending) => end(&api, ending, "/connection", "disconnected", json),
-        ClientCommand::Delete(ending) => end(&api, ending, "", "deleted", json),
+        ClientCommand::Disconnect(ending) => {
+            end(&api, ending, "/connection", "disconnected", "", json)
+        }
+        ClientCommand::Delete(ending) => {
+            let held = queue::held(&api, &format!("{}/count", queue_of(&ending.id)?), "/count");
+            end(&api, ending, "", "deleted", &held, json)
+        }
         ClientCommand::Peek { id, peek } => peek
             .run(&api, &queue_of(id)?, json)
             .map_err(|error| no_session(error, id, None)),
-        ClientCommand::Purge { id } => {
-            queue::purge(&api, &queue_of(id)?, json).map_err(|error| no_session(error, id, None))
-        }
+        ClientCommand::Purge { id, removal } => removal
+            .purge(&api, &queue_of(id)?, json)
+            .map_err(|error| no_session(error, id, None)),
     }
 }
 
@@ -438,6 +445,7 @@ fn end(
     Ending { id, prevent_will }: &Ending,
     part: &str,
     done: &str,
+    held: &str,
     json: bool,
 ) -> Result<(), Error> {
     let request = api.request(
@@ -447,7 +455,7 @@ fn end(
     api.send(request.query(&[("preventWillMessage", prevent_will)]))
         .map_err(|error| no_session(error, id, None))?;
     output::print(json, &json!({ "id": id, done: true }), || {
-        Ok(format!("{done} {}", visible(id)))
+        Ok(format!("{done} {}{held}", visible(id)))
     })
 }
 

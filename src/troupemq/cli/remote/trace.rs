@@ -157,11 +157,17 @@ pub(super) fn run(arguments: &TraceArgs) -> Result<(), Error> {
             let body = json!({ "traceRecording": { "state": TraceState::Stopped } });
             print_one(api.json(api.request(Method::PATCH, &path(name, "")?).json(&body))?)
         }
-        TraceCommand::Download { name, output } => Download::prepare(output)?.save(
-            &api,
-            &format!("management/files/trace-recordings/{}", segment(name)?),
-            json,
-        ),
+        TraceCommand::Download { name, output } => {
+            let download = Download::prepare(output)?;
+            // A list warns of the nodes that do not answer.
+            api.list(
+                &path(name, "/lines")?,
+                &[("limit", "1".to_owned())],
+                Some(1),
+            )?;
+            let file = format!("management/files/trace-recordings/{}", segment(name)?);
+            download.save(&api, &file, json)
+        }
         TraceCommand::Delete { name } => {
             api.send(api.request(Method::DELETE, &path(name, "")?))?;
             output::print(json, &json!({ "name": name, "deleted": true }), || {
