@@ -246,7 +246,14 @@ async fn clients_and_the_cluster_are_managed_through_any_node() {
     }
     assert_eq!(cli.json(&["queues"])["items"][0]["owner"], odd);
     assert!(cli.text(&["client", "peek", odd]).contains("21.5"));
-    assert_eq!(cli.text(&["client", "purge", odd]), "removed 1 message\n");
+    let counted = cli.text(&["client", "purge", odd, "--dry-run"]);
+    assert!(counted.starts_with("found 1 message;"), "{counted}");
+    let up_to = counted.split_whitespace().next_back().unwrap();
+    cli.text(&["pub", "plant/7", "later"]);
+    assert_eq!(
+        cli.text(&["client", "purge", odd, "--up-to", up_to]),
+        "removed 1 message\n"
+    );
     cli.text(&["client", "delete", odd]);
     cli.fails(
         &["client", "show", odd],
@@ -560,6 +567,10 @@ fn messages_are_published_followed_retained_and_restored() {
         &["backup", "create", "--output", &path("first")],
         2,
         "exists",
+    );
+    assert_eq!(
+        cli.json(&["retained", "delete", "plant/+/key", "--dry-run"])["count"],
+        1
     );
     assert_eq!(
         cli.text(&["retained", "delete", "plant/+/key"]),

@@ -77,7 +77,12 @@ enum ChannelCommand {
         to: Option<String>,
     },
     /// Delete the messages of a queue
-    Purge(Name),
+    Purge {
+        #[command(flatten)]
+        channel: Name,
+        #[command(flatten)]
+        removal: queue::Removal,
+    },
 }
 
 #[derive(Debug, Args)]
@@ -181,7 +186,9 @@ pub(super) fn run(arguments: &ChannelArgs) -> Result<(), Error> {
                 ))
             })
         }
-        ChannelCommand::Purge(channel) => queue::purge(&api, &channel.path("/messages")?, json),
+        ChannelCommand::Purge { channel, removal } => {
+            removal.purge(&api, &channel.path("/messages")?, json)
+        }
     }
 }
 

@@ -9,7 +9,7 @@ use serde_json::json;
 use super::Error;
 use super::api::{Api, CommonArgs, LONG, parse, segment};
 use super::output;
-use super::queue::{self, Peek};
+use super::queue::{Peek, Removal};
 use crate::cli::write_line;
 use troupemq_admin::rest::model::{Connector, ReplayResult};
 
@@ -46,6 +46,8 @@ enum ConnectorCommand {
         /// Delete its dead letters instead
         #[arg(long)]
         dead_letters: bool,
+        #[command(flatten)]
+        removal: Removal,
     },
     /// Send a connector's dead letters again
     ///
@@ -115,9 +117,11 @@ pub(super) fn run(arguments: &ConnectorArgs) -> Result<(), Error> {
             dead_letters,
             peek,
         } => peek.run(&api, &path(name, *dead_letters)?, json),
-        ConnectorCommand::Purge { name, dead_letters } => {
-            queue::purge(&api, &path(name, *dead_letters)?, json)
-        }
+        ConnectorCommand::Purge {
+            name,
+            dead_letters,
+            removal,
+        } => removal.purge(&api, &path(name, *dead_letters)?, json),
         ConnectorCommand::Replay { name } => replay(&api, name, json),
     }
 }

@@ -2,11 +2,12 @@
 
 use clap::Args;
 use reqwest::Method;
+use serde_json::Value;
 
 use super::Error;
 use super::api::{Api, LONG, page_size, parse};
 use super::output::{self, time};
-use troupemq_admin::rest::model::{MessageView, Removed};
+use troupemq_admin::rest::model::{MessageView, Removed, Selection};
 
 // No doc comment: clap would use it as the description of the command.
 #[derive(Debug, Args)]
@@ -40,13 +41,42 @@ impl Peek {
     }
 }
 
-pub(super) fn purge(api: &Api, path: &str, json: bool) -> Result<(), Error> {
-    let answer = api.json(api.request(Method::DELETE, path).timeout(LONG))?;
-    output::print(json, &answer, || {
-        let Removed { removed } = parse(&answer)?;
+// No doc comment, as above.
+#[derive(Debug, Args)]
+#[group(skip)]
+pub(super) struct Removal {
+    /// Only count the messages, and print a value for --up-to
+    #[arg(long, conflicts_with = "up_to")]
+    pub(super) dry_run: bool,
+    /// Spare the messages that arrived after the dry run which printed this value
+    #[arg(long, value_name = "VALUE")]
+    pub(super) up_to: Option<String>,
+}
+
+impl Removal {
+    pub(super) fn purge(&self, api: &Api, path: &str, json: bool) -> Result<(), Error> {
+        if self.dry_run {
+            return print_count(json, &api.get(&format!("{path}/count"))?);
+        }
+        let request = api.request(Method::DELETE, path).timeout(LONG);
+        let answer = api.json(request.query(&[("upTo", &self.up_to)]))?;
+        output::print(json, &answer, || {
+            let Removed { removed } = parse(&answer)?;
+            Ok(format!("removed {}", messages(removed)))
+        })
+    }
+}
+
+pub(super) fn print_count(json: bool, answer: &Value) -> Result<(), Error> {
+    output::print(json, answer, || {
+        let Selection { count, up_to } = parse(answer)?;
         Ok(format!(
-            "removed {removed} message{}",
-            if removed == 1 { "" } else { "s" }
+            "found {}; to spare later ones, replace --dry-run with --up-to {up_to}",
+            messages(count)
         ))
     })
+}
+
+fn messages(count: usize) -> String {
+    format!("{count} message{}", if count == 1 { "" } else { "s" })
 }

@@ -7,6 +7,7 @@ use serde_json::Value;
 use super::Error;
 use super::api::{CommonArgs, LONG, page_size, parse, segment};
 use super::output::{self, table, time, visible};
+use super::queue::{self, Removal};
 use troupemq_admin::rest::model::{MessageView, Removed};
 
 #[derive(Debug, Args)]
@@ -44,6 +45,8 @@ enum RetainedCommand {
         /// A topic, or a filter with + and #
         #[arg(value_name = "FILTER")]
         filter: String,
+        #[command(flatten)]
+        removal: Removal,
     },
 }
 
@@ -108,10 +111,16 @@ pub(super) fn run(arguments: &RetainedArgs) -> Result<(), Error> {
                     .join("\n"))
             })
         }
-        RetainedCommand::Delete { filter } => {
+        RetainedCommand::Delete { filter, removal } if removal.dry_run => {
+            let request = api.request(Method::GET, "mqtt/retained-count");
+            let request = request.query(&[("filter", filter)]).timeout(LONG);
+            queue::print_count(json, &api.json(request)?)
+        }
+        RetainedCommand::Delete { filter, removal } => {
             let answer = api.json(
                 api.request(Method::DELETE, "mqtt/retained")
                     .query(&[("filter", filter)])
+                    .query(&[("upTo", &removal.up_to)])
                     .timeout(LONG),
             )?;
             output::print(json, &answer, || {

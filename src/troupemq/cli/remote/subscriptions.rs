@@ -6,7 +6,7 @@ use super::Error;
 use super::api::{CommonArgs, page_size, parse, segment};
 use super::client::{qos, state};
 use super::output::{self, or_dash, table};
-use super::queue::{self, Peek};
+use super::queue::{Peek, Removal};
 use troupemq_admin::rest::model::{ClientSubscription, SharedMember, SharedSubscription};
 
 const SHARED: &str = "mqtt/shared-subscriptions";
@@ -53,11 +53,13 @@ enum SharedCommand {
         #[command(flatten)]
         peek: Peek,
     },
-    /// Delete the queued messages, except those reserved for connected members
+    /// Delete the queued messages, except those that a member has been sent
     Purge {
         /// $share/NAME/FILTER
         #[arg(value_name = "ID")]
         id: String,
+        #[command(flatten)]
+        removal: Removal,
     },
 }
 
@@ -134,7 +136,7 @@ pub(super) fn shared(arguments: &SharedArgs) -> Result<(), Error> {
             })
         }
         SharedCommand::Peek { id, peek } => peek.run(&api, &path(id, "/queue")?, json),
-        SharedCommand::Purge { id } => queue::purge(&api, &path(id, "/queue")?, json),
+        SharedCommand::Purge { id, removal } => removal.purge(&api, &path(id, "/queue")?, json),
     }
 }
 
