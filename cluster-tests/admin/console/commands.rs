@@ -254,7 +254,8 @@ async fn clients_and_the_cluster_are_managed_through_any_node() {
         cli.text(&["client", "purge", odd, "--up-to", up_to]),
         "removed 1 message\n"
     );
-    cli.text(&["client", "delete", odd]);
+    let deleted = cli.text(&["client", "delete", odd]);
+    assert!(deleted.ends_with(", which held 1 message\n"), "{deleted}");
     cli.fails(
         &["client", "show", odd],
         1,

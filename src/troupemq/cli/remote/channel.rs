@@ -143,10 +143,11 @@ pub(super) fn run(arguments: &ChannelArgs) -> Result<(), Error> {
             )?,
         ),
         ChannelCommand::Delete(channel) => {
+            let held = queue::held(&api, &channel.path("")?, "/channel/messages");
             api.send(api.request(Method::DELETE, &channel.path("")?))?;
             let deleted = json!({ "type": channel.kind, "name": channel.name, "deleted": true });
             output::print(json, &deleted, || {
-                Ok(format!("deleted channel {}", visible(&channel.name)))
+                Ok(format!("deleted channel {}{held}", visible(&channel.name)))
             })
         }
         ChannelCommand::Peek { channel, limit } => {

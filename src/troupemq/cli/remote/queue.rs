@@ -77,6 +77,16 @@ pub(super) fn print_count(json: bool, answer: &Value) -> Result<(), Error> {
     })
 }
 
+/// Reads the number of messages at `pointer` just before their owner is deleted, because that
+/// request has no answer. Returns the end of a sentence, which is empty if none are known.
+pub(super) fn held(api: &Api, path: &str, pointer: &str) -> String {
+    let answer = api.get(path).unwrap_or_default();
+    match answer.pointer(pointer).map(parse::<usize>) {
+        Some(Ok(count @ 1..)) => format!(", which held {}", messages(count)),
+        _ => String::new(),
+    }
+}
+
 fn messages(count: usize) -> String {
     format!("{count} message{}", if count == 1 { "" } else { "s" })
 }

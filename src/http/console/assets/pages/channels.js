@@ -43,10 +43,12 @@ export default function channels(context) {
           {},
           `It holds ${format.count(channel.messages, "message")} now. They are deleted with its counts, and so are any that arrive meanwhile. This cannot be undone.`,
         ),
-      run: () =>
-        api
-          .send("DELETE", api.path`kubemq/channels/${type}/${name}`)
-          .then(() => `Deleted ${name}.`),
+      run: async () => {
+        const path = api.path`kubemq/channels/${type}/${name}`;
+        const { channel } = await api.get(path);
+        await api.send("DELETE", path);
+        return `Deleted ${name}. It held ${format.count(channel.messages, "message")}.`;
+      },
       then,
     });
   const held =

@@ -97,8 +97,9 @@ export default function client(context) {
         will(),
       ],
       run: async ({ prevent }) => {
+        const { count } = await api.get(`${path}/queue/count`);
         await api.send("DELETE", path, { query: { preventWillMessage: Boolean(prevent) } });
-        return `Deleted the session of ${id}.`;
+        return `Deleted the session of ${id}. It held ${format.count(count, "message")}.`;
       },
       then,
     });
