@@ -17,7 +17,8 @@ use crate::harness::config::Config;
 use crate::harness::kit::queue_full_at;
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
-use crate::harness::{SOON, wait};
+use crate::harness::script::run;
+use crate::harness::{SOON, program, wait};
 use crate::integrations::webhook::receiver::Receiver;
 
 /// A client that does not need the banner, which a node prints only when it is ready.
@@ -90,6 +91,26 @@ async fn the_last_node_that_accepts_clients_is_named_and_its_connects_count_once
         (samples() >= before + 3).then_some(())
     });
     assert!(connects() < f64::from(CONNECTS) * 1.5, "{}", connects());
+
+    let url = format!("http://{}", apis[0]);
+    let file = trio.nodes[0].data().join("trace.zip");
+    for (line, warns) in [
+        (&["diagnostics", "create"][..], true),
+        (&["trace", "start", "all"][..], false),
+        (
+            &["trace", "download", "all", "-o", file.to_str().unwrap()][..],
+            true,
+        ),
+    ] {
+        let mut command = std::process::Command::new(program());
+        let finished = run(command.args(line).args(["--url", &url]), SOON);
+        let has_warned = finished.stderr.contains("node \"node3\" did not answer");
+        assert_eq!(
+            (finished.code, has_warned),
+            (Some(0), warns),
+            "{finished:?}"
+        );
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -56,7 +56,10 @@ impl Admin {
                 .try_for_each(|(id, ..)| fs::remove_file(folder.join(format!("{id}.zip"))))
         };
         blocking(store).await?.map_err(file_error)?;
-        Ok(self.archive(id, created_at, bytes))
+        Ok(DiagnosticArchive {
+            missing_nodes: all.missing,
+            ..self.archive(id, created_at, bytes)
+        })
     }
 
     /// The archives of all nodes, newest first.
@@ -123,6 +126,7 @@ impl Admin {
             state: "COMPLETED".to_owned(),
             bytes,
             node: self.name.clone(),
+            missing_nodes: Vec::new(),
         }
     }
 }

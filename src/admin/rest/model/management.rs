@@ -15,6 +15,9 @@ pub struct DiagnosticArchive {
     pub bytes: u64,
     /// The node that holds the file.
     pub node: String,
+    /// The nodes that did not answer, so their files are missing. Only the request that creates the archive gets them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub missing_nodes: Vec<String>,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]

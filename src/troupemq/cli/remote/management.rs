@@ -214,8 +214,20 @@ pub(super) fn diagnostics(arguments: &DiagnosticsArgs) -> Result<(), Error> {
             let download = path.as_deref().map(Download::prepare).transpose()?;
             let answer = api.json(api.request(Method::POST, ARCHIVES).timeout(LONG))?;
             let DiagnosticArchive {
-                id, node, bytes, ..
+                id,
+                node,
+                bytes,
+                missing_nodes,
+                ..
             } = parse(&answer["diagnosticArchive"])?;
+            for missing in missing_nodes {
+                crate::cli::write_line(
+                    &mut std::io::stderr(),
+                    format_args!(
+                        "troupemq: node {missing:?} did not answer, so its files are missing"
+                    ),
+                );
+            }
             if let Some(download) = download {
                 download.run(&api, &file_of(&id)?)?;
             }

@@ -63,8 +63,11 @@ export default function diagnostics(context) {
           {},
           "It has the status, metrics and settings of every node that answers, and the last 256 KiB of its broker, event and audit logs. It has no secrets.",
         ),
-      run: async () =>
-        `Created ${(await api.send("POST", "management/diagnostic-archives")).diagnosticArchive.id}.`,
+      run: async () => {
+        const { diagnosticArchive } = await api.send("POST", "management/diagnostic-archives");
+        const { id, missingNodes } = diagnosticArchive;
+        return `Created ${id}.${missingNodes ? ` No answer from ${missingNodes.join(", ")}.` : ""}`;
+      },
       then,
     });
   /** @returns {Promise<[List<LogLevel>, List<Archive>]>} */
