@@ -123,6 +123,10 @@ async fn a_ban_says_whom_it_covers_and_which_ban_it_replaces() {
         printed.contains("this replaces the ban") && printed.contains("no end"),
         "{printed}"
     );
+    assert_eq!(
+        api.json("mqtt/ban?clientId=thief").await["ban"]["reason"],
+        "stolen"
+    );
     let remove = "DELETE mqtt/bans?clientId=thief";
     let stale = send(&api, remove, ("If-Match", &read), &json!({})).await;
     refused(stale, 412, "The ban has changed");

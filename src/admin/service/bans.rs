@@ -183,7 +183,7 @@ impl Admin {
             client_id,
             address,
             cause: BanCause::Operator,
-            reason: request.reason,
+            reason: request.reason.or_else(|| replaced.as_ref()?.reason.clone()),
             created_by: Some(operator.to_owned()),
             created_at: now,
             expires_at: request

@@ -364,7 +364,7 @@ pub struct BanRequest {
     /// Without it, the ban lasts until it is removed.
     #[schema(format = Int64, minimum = 1, maximum = 4294967295u32)]
     pub duration_seconds: Option<u32>,
-    /// A note for other operators. The client does not see it.
+    /// A note for other operators. The client does not see it. Without one, the note of a replaced ban stays.
     #[schema(max_length = 200)]
     pub reason: Option<String>,
 }

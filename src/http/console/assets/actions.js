@@ -58,11 +58,11 @@ export function banAction(context, then, clientId = "") {
       field("Note for other operators (optional)", "reason", { maxlength: 200 }),
     ],
     review: reviewBan,
-    run: async ({ target, seconds, reason }, { reviewed: { by, earlier, headers } }) => {
+    run: async ({ target, seconds, reason }, { reviewed: { by, headers } }) => {
       const body = {
         [by]: target,
         durationSeconds: Number(seconds) || undefined,
-        reason: reason || earlier?.reason,
+        reason: reason || undefined,
       };
       const { disconnected } = await api.send("POST", "mqtt/bans", { body, headers });
       return `Banned the ${BAN_KINDS[by]} ${target} and closed ${format.count(disconnected, "connection")}.`;
@@ -73,7 +73,7 @@ export function banAction(context, then, clientId = "") {
 
 /**
  * @param {Record<string, string>} values
- * @returns {Promise<[Child, {by: string, earlier?: Ban, headers: Record<string, string>}]>}
+ * @returns {Promise<[Child, {by: string, headers: Record<string, string>}]>}
  */
 async function reviewBan(values) {
   const { target, seconds } = values;
@@ -113,7 +113,7 @@ async function reviewBan(values) {
         ),
       ),
   ];
-  return [content, { by, earlier: ban, headers: ban ? found.headers : api.IF_NEW }];
+  return [content, { by, headers: ban ? found.headers : api.IF_NEW }];
 }
 
 /** @param {Ban} ban */
