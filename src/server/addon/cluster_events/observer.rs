@@ -190,8 +190,12 @@ impl Observer {
         if has_just_started && !member.alive && member.connected && !member.draining {
             return;
         }
+        // Without a majority nobody is declared dead. So the new process of a drained node that
+        // died then also seems to serve in the old incarnation, until that ends.
+        let has_ended = view.has_ended(member.id, incarnation);
         if let Some(last) = self.sightings.get_mut(&member.id)
-            && (last.incarnation, last.cause) == (incarnation, Cause::Lost)
+            && last.incarnation == incarnation
+            && (last.cause == Cause::Lost || (last.majority_lost && has_ended))
             && !member.draining
             && may_continue(last, view.now_ms, RELAPSE_MS)
         {

@@ -261,6 +261,26 @@ fn a_loss_takes_nothing_from_an_earlier_freeze_and_adds_nothing_to_an_earlier_fa
 }
 
 #[test]
+fn the_restart_of_a_drained_node_does_not_hide_the_loss_of_the_majority() {
+    let mut trio = Trio::new();
+    trio.member(2).draining = true;
+    trio.notice(2).draining_since_ms = Some(100_100);
+    trio.pass(2_000);
+    trio.member(2).draining = false;
+    trio.member(2).connected = false;
+    trio.view.has_majority = false;
+    trio.pass(100);
+    let outage_ms = trio.view.now_ms;
+    trio.member(2).connected = true;
+    trio.view.has_majority = true;
+    trio.pass(7_000);
+    trio.member(2).alive = false;
+    trio.pass(300);
+    assert!(trio.record.failovers[&1].majority_lost);
+    assert!(trio.record.head.members[&2].witnessed_ms < outage_ms);
+}
+
+#[test]
 fn only_a_gap_that_all_live_nodes_share_is_an_outage() {
     let mut trio = Trio::new();
     let mut gap = |node, from_ms, to_ms| {
