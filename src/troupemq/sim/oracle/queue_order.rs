@@ -44,7 +44,7 @@ mod tests {
 
     #[test]
     fn only_messages_whose_publishes_overlap_may_arrive_in_either_order() {
-        for (acked_ms, is_allowed) in [(15, false), (25, true)] {
+        for (latency_ms, is_allowed) in [(5, false), (15, true)] {
             let messages = [("a", 10), ("b", 20)].map(|(topic, first_sent_ms)| Published {
                 publisher: 0,
                 session: 0,
@@ -57,7 +57,7 @@ mod tests {
                 birth_of: None,
                 sends: 1,
                 first_sent_ms,
-                acked_ms: Some(acked_ms),
+                acked_ms: Some(first_sent_ms + latency_ms),
             });
             let mut orders = QueueOrders::default();
             let mut deliver = |message| orders.delivered(&messages, (0, QoS::AtLeastOnce), message);
