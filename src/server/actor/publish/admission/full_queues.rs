@@ -41,6 +41,8 @@ pub(super) struct Shortfall {
     pub(super) shortage: Shortage,
     /// A queue within its limit has no memory for the message, and must not drop it.
     lacks_memory: bool,
+    /// A disk is at its reserve. Nearly every queue is full then, but none is the cause.
+    is_at_reserve: bool,
 }
 
 impl Shortfall {
@@ -56,6 +58,7 @@ impl Shortfall {
             dropping: Vec::new(),
             shortage: Shortage::Memory,
             lacks_memory: false,
+            is_at_reserve: room.disk.is_some_and(|it| it.left_bytes == 0),
         };
         let mut without_memory = Vec::new();
         for index in queues {
@@ -99,7 +102,9 @@ impl Shortfall {
                 .is_some_and(|it| consumer::is_internal(it))
             && message.qos == QoS::AtLeastOnce
             && self.full.len() < matches.clients.len() + matches.groups.len();
-        if !self.full.is_empty() && !others_get_it {
+        if !self.full.is_empty() && self.is_at_reserve {
+            Some(AdmissionRefusal::DiskReserve)
+        } else if !self.full.is_empty() && !others_get_it {
             Some(AdmissionRefusal::QueueFull)
         } else {
             self.lacks_memory.then_some(AdmissionRefusal::QueueMemory)
