@@ -408,7 +408,7 @@ impl Scene {
                 .transpose()?;
             let peers = PeerCluster::start(program, slow_flush.as_ref(), security.as_ref())?;
             (
-                Subject::Peers(peers),
+                Subject::Peers(Box::new(peers)),
                 security.map(|security| security.files),
             )
         } else {

@@ -34,7 +34,7 @@ const IDLE_CHECKS_MAX: usize = 30;
 pub(crate) enum Subject {
     One(Broker),
     Three(Trio),
-    Peers(PeerCluster),
+    Peers(Box<PeerCluster>),
 }
 
 impl Subject {

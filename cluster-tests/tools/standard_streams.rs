@@ -21,7 +21,7 @@ impl Shell {
     fn new(node: Option<&Node>) -> Self {
         Self {
             folder: tempfile::tempdir().unwrap(),
-            data: node.map(|node| node.data().into()),
+            data: node.map(Node::data),
         }
     }
 

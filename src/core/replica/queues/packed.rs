@@ -236,7 +236,8 @@ impl Iterator for Stubs<'_> {
 
 impl DoubleEndedIterator for Stubs<'_> {
     fn next_back(&mut self) -> Option<Stub> {
-        let last = self.clone().last()?;
+        // A block can be decoded only from its start.
+        let last = self.clone().reduce(|_, next| next)?;
         self.left -= 1;
         Some(last)
     }

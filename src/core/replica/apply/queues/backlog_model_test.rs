@@ -137,7 +137,8 @@ impl Model {
     }
 
     fn message(&mut self) -> Arc<Message> {
-        let expiry_s = Some(1 + self.draw.below(80) as u32).filter(|_| self.draw.below(3) == 0);
+        let interval_s = 1 + self.draw.below(80) as u32;
+        let expiry_s = (self.draw.below(3) == 0).then_some(interval_s);
         let message = expiring(self.draw.pick(&TOPICS), expiry_s, self.plain.now_ms);
         let mut payload = self.plain.index.to_string().into_bytes();
         payload.resize(self.draw.pick(&[8, 8, 8, 8, 8, 8, 8, 2_000]), 0);

@@ -320,7 +320,8 @@ impl State {
             linked.extend(backlog.is_linked(*position).then_some(*position));
             let slot = backlog.queue.entries.by_seq(*position);
             if let Some(slot) = slot.filter(|it| !backlog.has_expired(it)) {
-                for (client, lost) in self.take_from_cursors(id, &slot.into_owned()) {
+                let slot = slot.into_owned();
+                for (client, lost) in self.take_from_cursors(id, &slot) {
                     *losses.entry(client).or_default() += lost;
                 }
             }
