@@ -40,7 +40,12 @@ class Page(NamedTuple):
 
 PAGES = (
     Page("listeners", "Listeners"),
-    Page("tls", "TLS", lead="Encrypts the connections of MQTT clients, and can require client certificates."),
+    Page(
+        "tls",
+        "TLS",
+        ("TLS for listeners", "TLS for outgoing connections"),
+        "Encrypt the connections of clients, and those that a node opens to other servers.",
+    ),
     Page("mqtt", "MQTT"),
     Page(
         "authentication",

@@ -6,6 +6,7 @@
 
 mod files;
 mod table;
+mod tls_blocks;
 
 #[cfg(test)]
 mod reference_test;
@@ -85,6 +86,7 @@ impl Schema {
             .sections()
             .iter()
             .map(|section| section.title)
+            .chain([tls_blocks::CLIENT_TITLE])
             .chain(files::FILES.iter().map(|file| file.title));
         let extensions = self
             .extensions()
@@ -107,6 +109,14 @@ impl Schema {
                 errors(self, mistake)
             });
         }
+        let client_tls = tls_blocks::client_section();
+        chapter(
+            &mut out,
+            self,
+            &client_tls,
+            tls_blocks::CLIENT_LEGEND,
+            |_| Vec::new(),
+        );
         for file in files::FILES {
             files::write(&mut out, file);
         }
@@ -180,8 +190,8 @@ fn chapter(
         section.intro,
         table::HEADER
     );
-    for rule in &section.rules {
-        _ = writeln!(out, "{}", table::row(schema, section, rule));
+    for row in tls_blocks::rows(schema, section) {
+        _ = writeln!(out, "{row}");
     }
     if !section.example.is_empty() {
         _ = writeln!(out, "\n```xml\n{}\n```", section.example);

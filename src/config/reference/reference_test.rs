@@ -2,10 +2,46 @@
 
 use super::*;
 use crate::file_element::children_of;
-use crate::schema::path;
 use crate::schema::rule::Kind;
+use crate::schema::{Rule, path};
 use crate::settings::SHARDS;
+use crate::tls::ClientTls;
 use crate::{Settings, from_bytes, reference};
+
+/// Returns the lines of a chapter.
+fn lines_of<'a>(text: &'a str, title: &str) -> Vec<&'a str> {
+    let start = format!("{title}\n");
+    let found = text.split("\n## ").find(|part| part.starts_with(&start));
+    found.expect(title).lines().collect()
+}
+
+/// Returns the lines of a chapter, followed by the rows that it links to, with the path of the link.
+fn with_linked_rows(text: &str, title: &str) -> Vec<String> {
+    let own = lines_of(text, title);
+    let mut lines: Vec<String> = own.iter().map(ToString::to_string).collect();
+    for line in own {
+        let Some((cells, link)) = line.split_once("Has the elements of [") else {
+            continue;
+        };
+        let block = cells.split('`').nth(1).unwrap();
+        let (target, _) = link.split_once(']').unwrap();
+        for row in lines_of(text, target) {
+            let server = row.strip_prefix("| `*/tls/");
+            if let Some(rest) = server.or_else(|| row.strip_prefix("| `tls/")) {
+                lines.push(format!("| `{block}/{rest}"));
+            }
+        }
+    }
+    lines
+}
+
+/// Returns the path in each row of a section's table.
+fn listed_paths(section: &Section) -> Vec<String> {
+    let rows = tls_blocks::rows(Schema::builtin(), section);
+    rows.iter()
+        .map(|row| row.split('`').nth(1).unwrap().to_owned())
+        .collect()
+}
 
 #[test]
 fn every_element_has_a_row_or_is_a_plain_group() {
@@ -28,14 +64,52 @@ fn every_element_has_a_row_or_is_a_plain_group() {
             rule.path
         );
     }
-    for rule in schema.sections().iter().flat_map(|section| &section.rules) {
-        assert!(
-            text.contains(&format!("\n| `{}` | ", rule.path)),
-            "{}",
-            rule.path
-        );
+    for section in schema.sections() {
+        let lines = with_linked_rows(&text, section.title);
+        for rule in &section.rules {
+            let row = table::row(schema, section, rule);
+            assert!(row.starts_with(&format!("| `{}` | ", rule.path)), "{row}");
+            assert!(lines.contains(&row), "{}: {row}", section.title);
+        }
     }
     assert!(!text.contains("See ``"));
+}
+
+#[test]
+fn a_tls_block_has_a_link_and_the_rows_that_differ() {
+    let mut sections = Schema::builtin().sections().iter();
+    let nodes = sections.find(|section| section.title == "TLS between nodes");
+    assert_eq!(
+        listed_paths(nodes.unwrap()),
+        [
+            "*/tls",
+            "*/tls/enabled",
+            "*/tls/hostname-verification",
+            "*/tls/optional",
+            "*/tls/client-authentication-mode",
+            "*/tls/handshake-timeout",
+            "*/tls/truststore/path",
+        ]
+    );
+    let two_blocks = Section::new("sample", "Sample", "")
+        .rules([Rule::flag("before", true, "A.")])
+        .rules(ClientTls::rules("a/tls"))
+        .rules(ClientTls::rules("b-tls"))
+        .rules([Rule::flag("after", true, "B.")]);
+    assert_eq!(
+        listed_paths(&two_blocks),
+        ["before", "a/tls", "b-tls", "after"]
+    );
+}
+
+/// A link would document the element that the block lacks.
+#[test]
+fn a_tls_block_that_lacks_an_element_is_listed_in_full() {
+    let mut rules = ClientTls::rules("tls");
+    rules.retain(|rule| rule.path != "tls/hostname-verification");
+    let paths: Vec<String> = rules.iter().map(|rule| rule.path.clone()).collect();
+    let section = Section::new("sample", "Sample", "").rules(rules);
+    assert_eq!(listed_paths(&section), paths);
 }
 
 #[test]

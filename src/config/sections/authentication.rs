@@ -343,7 +343,6 @@ fn print_file_rbac(settings: &Settings, out: &mut Summary) {
 
 const EXAMPLE: &str = "\
 <security>
-  <allow-anonymous><enabled>true</enabled></allow-anonymous>
   <authentication>
     <file-rbac><folder>file-rbac</folder></file-rbac>
   </authentication>

@@ -83,13 +83,15 @@ const TLS_1_3: &str = "TLSv1.3";
 const NO_TRUSTSTORE: &str = "a trust store is required to verify client certificates; add <truststore><path>..</path></truststore> with a \
                              PEM, PKCS12 or JKS file, or remove <client-authentication-mode> and <truststore>";
 
+pub(crate) const TITLE: &str = "TLS for listeners";
+
 pub(super) fn section() -> Section {
     let intro = "Stores are PEM, PKCS12 or JKS files. A node reloads them within ten seconds of a change: existing connections continue, and new \
                  handshakes use the new certificate.";
     let rules = server_rules()
         .into_iter()
         .map(|rule| rule.each(listeners::WITH_TLS));
-    Section::new("listeners", "TLS", intro)
+    Section::new("listeners", TITLE, intro)
         .rules(rules)
         .examples(EXAMPLE, MISTAKES)
 }

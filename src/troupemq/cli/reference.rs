@@ -302,6 +302,46 @@ mod tests {
         assert!(!text.contains("| none |"));
     }
 
+    #[test]
+    fn the_tls_elements_are_listed_once_for_servers_and_once_for_clients() {
+        let text = document();
+        let chapters_with = |part: &str| {
+            let chapters = text.split("\n## ").filter(|chapter| chapter.contains(part));
+            let mut titles: Vec<_> = chapters
+                .filter_map(|chapter| chapter.lines().next())
+                .collect();
+            titles.sort_unstable();
+            titles
+        };
+        assert_eq!(
+            chapters_with("/cipher-suites/cipher-suite` |"),
+            ["TLS for listeners", "TLS for outgoing connections"]
+        );
+        assert_eq!(
+            chapters_with("Has the elements of [TLS for listeners](#tls-for-listeners)"),
+            [
+                "KubeMQ",
+                "REST API",
+                "Server-sent events",
+                "TLS between nodes"
+            ]
+        );
+        assert_eq!(
+            chapters_with("Has the elements of [TLS for outgoing connections]"),
+            [
+                "Authentication by HTTP",
+                "Authentication by PostgreSQL",
+                "JWT keys from a URL",
+                "Kafka",
+                "MQTT bridge",
+                "PostgreSQL sink",
+                "Single sign-on",
+                "Webhooks",
+            ]
+        );
+        assert_eq!(chapters_with("/tls/alpn` |"), ["MQTT bridge"]);
+    }
+
     /// Creates the files that the examples refer to, then runs `troupemq config check` on each.
     #[test]
     fn every_example_passes_the_check_without_warnings() {
@@ -355,10 +395,11 @@ mod tests {
             let status = super::super::config_check(&file, &env, &mut out, &mut err);
             let diagnostics = String::from_utf8(err).unwrap();
             let harmless = diagnostics.is_empty()
-                || diagnostics.lines().all(|line| line.starts_with("info: "))
-                || example.contains("<allow-anonymous>");
+                || diagnostics.lines().all(|line| line.starts_with("info: "));
             assert!(status == 0 && harmless, "{example}\n{diagnostics}");
             assert!(!out.is_empty());
+            // People copy examples.
+            assert!(!example.contains("<allow-anonymous>"), "{example}");
             checked += 1;
         }
         assert!(checked >= 14, "{checked}");

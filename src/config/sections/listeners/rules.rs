@@ -13,7 +13,7 @@ pub(crate) fn section() -> Section {
         Rule::group("tcp-listener", "MQTT over TCP."),
         Rule::group(
             "tls-tcp-listener",
-            "MQTT over TLS. Needs a `<tls>` block; see [TLS](#tls).",
+            "MQTT over TLS. Needs a `<tls>` block; see [TLS for listeners](#tls-for-listeners).",
         ),
         Rule::group("websocket-listener", "MQTT over WebSocket."),
         Rule::group(
