@@ -94,10 +94,9 @@ impl Client {
         self.flush();
     }
 
-    /// Sends a QoS 1 message as soon as the window has room.
+    /// Buffers a QoS 1 message as soon as the window has room. It is sent at the next wait.
     pub(crate) fn publish(&mut self, topic: &str, payload: &[u8]) {
         if self.in_flight >= self.window {
-            self.flush();
             self.take_acknowledgement();
         }
         self.packet_id = self.packet_id.checked_add(1).unwrap_or(1);

@@ -369,6 +369,19 @@ impl Node {
         Ok(())
     }
 
+    /// Takes a backup, and returns its size.
+    pub(crate) fn backup_bytes(&self) -> Result<u64, Failure> {
+        let output = Command::new(&self.program)
+            .args(["backup", "create", "--output", "-", "--data"])
+            .arg(self.data())
+            .output()?;
+        if !output.status.success() {
+            let error = String::from_utf8_lossy(&output.stderr);
+            return Err(format!("the backup failed: {}", error.trim()).into());
+        }
+        Ok(output.stdout.len() as u64)
+    }
+
     pub(crate) fn data(&self) -> PathBuf {
         self.home.join("data")
     }

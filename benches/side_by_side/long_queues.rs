@@ -11,8 +11,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use futures_util::{StreamExt, TryStreamExt, stream};
+use tokio::time::timeout;
 use troupemq_load::{Mark, Session, show};
-use troupemq_mqtt::QoS;
+use troupemq_mqtt::{Packet, QoS};
 
 use super::figure::{CPU_DELIVER, CPU_STORE, Figure, Round, lower};
 use super::settings::Settings;
@@ -20,36 +21,41 @@ use super::watch::Stage;
 use crate::Failure;
 use crate::common::blocking_client::Client;
 use crate::common::environment::pick;
-use crate::common::nodes::Trio;
+use crate::common::measure::poll;
+use crate::common::nodes::{Node, Trio};
 use crate::common::{new_runtime, sessions};
 
 pub(crate) const CPU_COPY: Figure = lower("CPU per recipient", "µs");
-const MEMORY: Figure = lower("memory of a node", "MiB");
+const MEMORY: Figure = lower("resident memory of a node", "MiB");
+const ALLOCATED: Figure = lower("allocated memory of a node", "MiB");
 const DISK: Figure = lower("disk of a node at rest", "MiB");
+const BACKUP: Figure = lower("backup", "MiB");
 const WAIT: Figure = lower("longest wait of another client", "ms");
-const FIRST_WAIT: Figure = lower("the same, first broadcast", "ms");
+const FIRST_WAIT: Figure = lower("longest wait, first broadcast", "ms");
 
 const TOPIC: &str = "all";
 const BACKEND: &str = "backend";
 const BYSTANDER: &str = "bystander";
+const QUEUE_BYTES: &str = r#"troupemq_memory_counted_bytes{kind="queues"}"#;
 const MIB: f64 = 1024.0 * 1024.0;
 /// The messages that expire in the middle of a queue.
 const EXPIRING: usize = 5_000;
 /// The large broadcasts whose CPU time is measured.
 const LARGE_BROADCASTS: usize = 5;
+/// The time limit for the deletion of a long queue, and for the delivery of a broadcast.
+const WITHIN: Duration = Duration::from_secs(300);
 
-/// The sessions and the messages of the scene with many broadcasts.
-fn fleet() -> (usize, usize) {
-    pick((5_000, 1_000), (50, 50))
+/// The sessions of the scene with many broadcasts.
+fn fleet() -> usize {
+    pick(5_000, 50)
 }
 
 /// The loads, as the report describes them.
 pub(crate) fn description(settings: &Settings) -> String {
-    let (sessions, broadcasts) = fleet();
     let [long, sessions, broadcasts, offline, connected] = [
         settings.long_queue,
-        sessions,
-        broadcasts,
+        fleet(),
+        settings.broadcasts,
         settings.recipients,
         settings.clients,
     ]
@@ -71,20 +77,21 @@ pub(crate) fn fill_and_drain(
         leave_subscribed(servers[0], BACKEND, TOPIC);
         let mut publisher = Client::connect(servers[1], "publisher", false);
         publisher.expiry_s = expiry_s;
+        let allocated_before = allocated_mib(trio(stage)?);
         stage.exclude_idle_cpu()?;
         stage.sample(Mark::Begin)?;
         publish(&mut publisher, 0..count);
         stage.sample(Mark::Filled)?;
-        let memory_mib = grown_mib(stage)?;
+        let mut values = grown_memory(stage, allocated_before)?;
         stage.sample(Mark::Connected)?;
         receive(servers[2], BACKEND, count);
         stage.sample(Mark::Drained)?;
         let each_us = |from, to| stage.cpu_us(from, to) / count as f64;
-        Ok(vec![
+        values.extend([
             (CPU_STORE, each_us(Mark::Begin, Mark::Filled)),
             (CPU_DELIVER, each_us(Mark::Connected, Mark::Drained)),
-            (MEMORY, memory_mib),
-        ])
+        ]);
+        Ok(values)
     })
 }
 
@@ -95,10 +102,15 @@ pub(crate) fn end_session(stage: &mut Stage<'_>) -> Result<Round, Failure> {
         leave_subscribed(servers[0], BACKEND, TOPIC);
         let mut publisher = Client::connect(servers[1], "publisher", false);
         publish(&mut publisher, 0..stage.settings.long_queue);
-        let wait_ms = longest_wait_ms(stage, || {
+        let rest = stage.settings.rest;
+        let wait_ms = longest_wait_ms(stage, |trio| {
             Client::connect(servers[0], BACKEND, false).disconnect();
-            // The entries are deleted in the background.
-            thread::sleep(pick(15, 1) * Duration::from_secs(1));
+            // The entries are deleted in steps, and the state is compacted afterwards.
+            let queue_bytes = |node: &Node| node.samples().get(QUEUE_BYTES).copied();
+            let is_deleted = || trio.nodes.iter().filter_map(queue_bytes).sum::<f64>() < MIB;
+            let interval = Duration::from_secs(1);
+            poll("the queue is deleted", WITHIN, interval, is_deleted).expect("a deletion");
+            thread::sleep(rest);
         })?;
         Ok(vec![(WAIT, wait_ms)])
     })
@@ -108,21 +120,21 @@ pub(crate) fn end_session(stage: &mut Stage<'_>) -> Result<Round, Failure> {
 pub(crate) fn expire_inside(stage: &mut Stage<'_>) -> Result<Round, Failure> {
     checked(|| {
         let half = stage.settings.long_queue / 10;
-        let expiry_s = pick(60, 5);
         let servers = trio(stage)?.mqtt();
         leave_subscribed(servers[0], BACKEND, TOPIC);
         let mut publisher = Client::connect(servers[1], "publisher", false);
+        let began = Instant::now();
         publish(&mut publisher, 0..half);
+        // The second half must be queued, and the nodes idle, before the first message expires.
+        let expiry_s = 2 * u32::try_from(began.elapsed().as_secs())? + pick(15, 5);
         publisher.expiry_s = Some(expiry_s);
         let first_due = Instant::now() + Duration::from_secs(expiry_s.into());
         publish(&mut publisher, 0..EXPIRING.min(half));
         let last_due = Instant::now() + Duration::from_secs(expiry_s.into());
         publisher.expiry_s = None;
         publish(&mut publisher, half..2 * half);
-        if Instant::now() >= first_due {
-            return Err("the messages expired before the queue was filled".into());
-        }
-        let wait_ms = longest_wait_ms(stage, || {
+        let wait_ms = longest_wait_ms(stage, |_| {
+            assert!(Instant::now() < first_due, "the messages expired too early");
             thread::sleep(last_due.saturating_duration_since(Instant::now()));
             thread::sleep(pick(5, 2) * Duration::from_secs(1));
         })?;
@@ -134,27 +146,32 @@ pub(crate) fn expire_inside(stage: &mut Stage<'_>) -> Result<Round, Failure> {
 /// Many broadcasts to offline sessions, one of which returns.
 pub(crate) fn many_broadcasts(stage: &mut Stage<'_>) -> Result<Round, Failure> {
     checked(|| {
-        let (count, broadcasts) = fleet();
+        let (count, broadcasts) = (fleet(), stage.settings.broadcasts);
         let servers = trio(stage)?.mqtt();
         new_runtime()?.block_on(sessions::store_subscribed(&servers, 0..count, |_| {
             TOPIC.to_owned()
         }))?;
         let mut publisher = Client::connect(servers[1], "publisher", false);
         publisher.window = 8;
-        stage.exclude_idle_cpu()?;
+        // The log of the connects would otherwise be purged during the measurement.
+        thread::sleep(stage.settings.rest / 2);
+        let allocated_before = allocated_mib(trio(stage)?);
         let disk_before = disk_mib(trio(stage)?);
+        stage.exclude_idle_cpu()?;
         stage.sample(Mark::Begin)?;
         publish(&mut publisher, 0..broadcasts);
         stage.sample(Mark::Filled)?;
-        let memory_mib = grown_mib(stage)?;
+        let mut values = grown_memory(stage, allocated_before)?;
         let grown_disk_mib = disk_mib(trio(stage)?) - disk_before;
+        let backup_bytes = trio(stage)?.nodes[0].backup_bytes()?;
         receive(servers[2], &sessions::client_id(count - 1), broadcasts);
         let copies = (count * broadcasts) as f64;
-        Ok(vec![
+        values.extend([
             (CPU_COPY, stage.cpu_us(Mark::Begin, Mark::Filled) / copies),
-            (MEMORY, memory_mib),
             (DISK, grown_disk_mib.max(0.0)),
-        ])
+            (BACKUP, backup_bytes as f64 / MIB),
+        ]);
+        Ok(values)
     })
 }
 
@@ -168,8 +185,8 @@ pub(crate) fn large_broadcast(stage: &mut Stage<'_>) -> Result<Round, Failure> {
         }))?;
         let mut publisher = Client::connect(servers[1], "publisher", false);
         publisher.window = 1;
-        let first_wait_ms = longest_wait_ms(stage, || publish(&mut publisher, 0..1))?;
-        let wait_ms = longest_wait_ms(stage, || publish(&mut publisher, 1..2))?;
+        let first_wait_ms = longest_wait_ms(stage, |_| publish(&mut publisher, 0..1))?;
+        let wait_ms = longest_wait_ms(stage, |_| publish(&mut publisher, 1..2))?;
         stage.exclude_idle_cpu()?;
         stage.sample(Mark::Begin)?;
         publish(&mut publisher, 2..2 + LARGE_BROADCASTS);
@@ -187,7 +204,7 @@ pub(crate) fn large_broadcast(stage: &mut Stage<'_>) -> Result<Round, Failure> {
     })
 }
 
-/// A broadcast to connected persistent sessions.
+/// A broadcast to connected persistent sessions, which all acknowledge it.
 pub(crate) fn connected_broadcast(stage: &mut Stage<'_>) -> Result<Round, Failure> {
     checked(|| {
         let servers = trio(stage)?.mqtt();
@@ -204,12 +221,28 @@ pub(crate) fn connected_broadcast(stage: &mut Stage<'_>) -> Result<Round, Failur
         let runtime = new_runtime()?;
         let connects = stream::iter(0..stage.settings.clients).map(subscribe);
         let connects = connects.buffer_unordered(stage.settings.handshakes);
-        let _devices: Vec<_> = runtime.block_on(connects.try_collect())?;
+        let mut devices: Vec<_> = runtime.block_on(connects.try_collect())?;
         let mut publisher = Client::connect(servers[1], "publisher", false);
-        let wait_ms = longest_wait_ms(stage, || publish(&mut publisher, 0..1))?;
-        receive(servers[2], &sessions::client_id(0), 1);
+        let wait_ms = longest_wait_ms(stage, |_| {
+            publish(&mut publisher, 0..1);
+            runtime
+                .block_on(async { timeout(WITHIN, acknowledge_one(&mut devices)).await })
+                .expect("the broadcast before the timeout")
+                .expect("the broadcast");
+        })?;
         Ok(vec![(WAIT, wait_ms)])
     })
+}
+
+async fn acknowledge_one(devices: &mut [troupemq_load::Client]) -> Result<(), Failure> {
+    for device in devices {
+        let Packet::Publish(message) = device.next_packet().await? else {
+            return Err("a device got another packet than PUBLISH".into());
+        };
+        let id = message.packet_id.ok_or("a message arrived with QoS 0")?;
+        device.acknowledge(id).await?;
+    }
+    Ok(())
 }
 
 /// The blocking client panics at a refusal or a wrong message, which fails only this round.
@@ -249,17 +282,26 @@ fn receive(server: SocketAddr, id: &str, count: usize) {
     client.disconnect();
 }
 
-/// Waits until the nodes have written their state and returned freed memory.
-fn rest() {
-    thread::sleep(pick(30, 1) * Duration::from_secs(1));
+/// The growth of a node's memory since [`Mark::Begin`], once it is at rest.
+fn grown_memory(
+    stage: &mut Stage<'_>,
+    allocated_before: Option<f64>,
+) -> Result<Vec<(Figure, f64)>, Failure> {
+    thread::sleep(stage.settings.rest);
+    stage.sample(Mark::End)?;
+    let trio = trio(stage)?;
+    let resident_mib = stage.grown_bytes(Mark::Begin, Mark::End) / trio.nodes.len() as f64 / MIB;
+    let mut values = vec![(MEMORY, resident_mib)];
+    if let (Some(before), Some(after)) = (allocated_before, allocated_mib(trio)) {
+        values.push((ALLOCATED, (after - before).max(0.0)));
+    }
+    Ok(values)
 }
 
-/// The growth of a node's memory since [`Mark::Begin`], once it is at rest.
-fn grown_mib(stage: &mut Stage<'_>) -> Result<f64, Failure> {
-    rest();
-    stage.sample(Mark::End)?;
-    let nodes = trio(stage)?.nodes.len() as f64;
-    Ok(stage.grown_bytes(Mark::Begin, Mark::End) / nodes / MIB)
+/// Releases up to 0.6.0 do not report it.
+fn allocated_mib(trio: &Trio) -> Option<f64> {
+    let bytes = trio.sum("troupemq_memory_allocated_bytes");
+    (bytes > 0.0).then(|| bytes / trio.nodes.len() as f64 / MIB)
 }
 
 fn disk_mib(trio: &Trio) -> f64 {
@@ -269,11 +311,14 @@ fn disk_mib(trio: &Trio) -> f64 {
 
 /// The longest time that a stored message of another client takes to be acknowledged, during `work`
 /// and for a second afterwards.
-fn longest_wait_ms(stage: &mut Stage<'_>, work: impl FnOnce()) -> Result<f64, Failure> {
+fn longest_wait_ms(stage: &mut Stage<'_>, work: impl FnOnce(&Trio)) -> Result<f64, Failure> {
     let server = trio(stage)?.mqtt()[2];
+    // A queue with a limit could be full from an earlier measurement.
+    Client::connect(server, BYSTANDER, false).disconnect();
     leave_subscribed(server, BYSTANDER, BYSTANDER);
     let mut bystander = Client::connect(server, "sender", false);
     stage.reset()?;
+    let trio = trio(stage)?;
     let is_done = AtomicBool::new(false);
     thread::scope(|scope| {
         let waits = scope.spawn(|| {
@@ -286,10 +331,13 @@ fn longest_wait_ms(stage: &mut Stage<'_>, work: impl FnOnce()) -> Result<f64, Fa
             }
             longest
         });
-        let worked = catch_unwind(AssertUnwindSafe(work));
+        let worked = catch_unwind(AssertUnwindSafe(|| work(trio)));
         thread::sleep(Duration::from_secs(1));
         is_done.store(true, Ordering::Relaxed);
         let longest = worked.and(waits.join());
-        Ok(longest.map_err(|_| "a client was refused")?.as_secs_f64() * 1000.0)
+        Ok(longest
+            .map_err(|_| "a client failed; its error is printed above")?
+            .as_secs_f64()
+            * 1000.0)
     })
 }

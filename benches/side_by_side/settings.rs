@@ -33,7 +33,9 @@
 //! - `_RETAINED`: retained messages
 //! - `_SESSIONS`, `_MESSAGES`: offline sessions, and messages for each
 //! - `_LONG_QUEUE`: messages in the long queue
+//! - `_BROADCASTS`: messages in the scene with many broadcasts
 //! - `_RECIPIENTS`: offline sessions of the large broadcast
+//! - `_REST_S`: the pause before the memory and disk of long queues and broadcasts are read
 //! - `_LOAD_THREADS`: threads of the load generator
 
 use std::net::IpAddr;
@@ -94,7 +96,10 @@ pub(crate) struct Settings {
     pub sessions: usize,
     pub messages: usize,
     pub long_queue: usize,
+    pub broadcasts: usize,
     pub recipients: usize,
+    /// The pause in which the nodes purge their logs, compact their state and return freed memory.
+    pub rest: Duration,
     pub payload_bytes: usize,
     pub warm_up: Duration,
     pub measure: Duration,
@@ -149,7 +154,9 @@ impl Settings {
             sessions: number("SESSIONS", pick(100, 10))?,
             messages: number("MESSAGES", pick(1_000, 200))?,
             long_queue: number("LONG_QUEUE", pick(5_000_000, 5_000))?,
+            broadcasts: number("BROADCASTS", pick(1_000, 50))?,
             recipients: number("RECIPIENTS", pick(100_000, 200))?,
+            rest: Duration::from_secs(u64::try_from(number("REST_S", pick(30, 1))?)?),
             payload_bytes: 64,
             warm_up: Duration::from_millis(pick(500, 300)),
             measure: Duration::from_secs(u64::try_from(number("MEASURE_S", pick(2, 1))?)?),
