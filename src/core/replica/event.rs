@@ -32,7 +32,7 @@ pub enum Outcome {
     Subscribed(Vec<bool>),
     /// For each filter whether it existed.
     Unsubscribed(Vec<bool>),
-    /// The number of entries that a purge has removed.
+    /// The number of entries that a purge, or the deletion of a session, has removed.
     Purged(usize),
     Received {
         duplicate: bool,

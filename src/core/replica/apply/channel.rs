@@ -32,6 +32,7 @@ impl State {
         } else {
             None
         };
+        let held = (deleted.as_ref()).and_then(|(key, _)| self.channel_summary(key));
         let outcome = self
             .update_channels()
             .apply((scope.origin.0, scope.origin.1), command)
@@ -53,7 +54,13 @@ impl State {
                 RemovalReason::Purged,
             );
         }
-        outcome
+        match (outcome, held) {
+            (ChannelOutcome::Done, Some(held)) => ChannelOutcome::Purged {
+                messages: held.messages,
+                rest_before: None,
+            },
+            (outcome, _) => outcome,
+        }
     }
 
     /// Does one step for a channel whose deadline the caller has popped. The channel gets its next

@@ -162,11 +162,19 @@ impl State {
                 client,
                 reason_code,
                 will,
-            } => self.kick(scope, client, *reason_code, *will, true),
+            } => {
+                return self.count_deletion(scope, client, |state, scope| {
+                    state.kick(scope, client, *reason_code, *will, true);
+                });
+            }
             Command::RemoveAbandoned {
                 client,
                 connected_at_ms,
-            } => self.remove_abandoned(scope, client, *connected_at_ms),
+            } => {
+                return self.count_deletion(scope, client, |state, scope| {
+                    state.remove_abandoned(scope, client, *connected_at_ms);
+                });
+            }
             Command::NodeDown { node, incarnation } => self.node_down(scope, *node, *incarnation),
             Command::EndLost {
                 node,

@@ -191,7 +191,7 @@ pub enum ChannelOutcome {
     },
     /// The number of messages that the lease still holds.
     Open(usize),
-    /// `rest_before` is the `before` of the next `Purge`, if one is needed.
+    /// Answers `Purge` and `Delete`. `rest_before` is the `before` of the next `Purge`, if one is needed.
     Purged {
         messages: u64,
         rest_before: Option<u64>,

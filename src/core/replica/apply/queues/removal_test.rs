@@ -10,7 +10,7 @@ use crate::replica::records::{RecordKey, WaitCause, encode};
 use crate::replica::testing::{
     Bench, Disk, connect, disconnect, group, message, on, outbox_of, subscription, to_session,
 };
-use crate::replica::{Command, ConnectCommand, Event, QueueOwner, Target};
+use crate::replica::{Command, ConnectCommand, Event, Outcome, QueueOwner, Target};
 use crate::signal::namespace::Annotation;
 use crate::signal::removal::RemovalReason;
 use crate::signal::{Initiator, Receiver};
@@ -55,9 +55,10 @@ fn an_abandoned_session_is_kept_if_its_client_has_connected_since() {
     bench.enqueue("c", &message("t"));
     bench.run(remove(2));
     bench.run(disconnect("c", on(1, 1, 1), false));
-    bench.run(remove(1));
+    assert_eq!(bench.run(remove(1)).0, Outcome::Done);
     assert!(bench.state.stored_session("c").is_some());
-    bench.run(remove(2));
+    assert_eq!(bench.run(remove(2)).0, Outcome::Purged(1));
+    assert_eq!(bench.run(remove(2)).0, Outcome::Done);
     assert_eq!(
         removals(&mut bench),
         [(
@@ -113,7 +114,11 @@ fn each_end_of_a_session_counts_its_messages_but_not_one_that_was_received() {
             bench.run(leave());
         }
         bench.now_ms += after_ms;
-        bench.run(end);
+        let (outcome, _) = bench.run(end);
+        assert_eq!(
+            outcome == Outcome::Purged(3),
+            reason == RemovalReason::SessionDeleted
+        );
         assert_eq!(
             removals(&mut bench),
             [(Receiver::Client("c".into()), reason, 3)]

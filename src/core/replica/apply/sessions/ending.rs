@@ -8,7 +8,7 @@ use bytestring::ByteString;
 use crate::mqtt::{Message, ReasonCode};
 use crate::replica::apply::identity::SessionChange;
 use crate::replica::apply::scope::Scope;
-use crate::replica::event::Event;
+use crate::replica::event::{Event, Outcome};
 use crate::replica::ids::{ConnectionRef, Incarnation, NodeId};
 use crate::replica::outbox::OutboxEvent;
 use crate::replica::presence::Status;
@@ -133,6 +133,30 @@ impl State {
             }
             self.remove_session(scope, client, RemovalReason::SessionDeleted);
         }
+    }
+
+    /// Runs `delete`. If that removes the session, the outcome is the number of its lost messages.
+    pub(in crate::replica::apply) fn count_deletion(
+        &mut self,
+        scope: &mut Scope,
+        client: &ByteString,
+        delete: impl FnOnce(&mut Self, &mut Scope),
+    ) -> Outcome {
+        let existed = self.sessions.get(client).is_some();
+        let earlier_events = scope.out.events.len();
+        delete(self, scope);
+        if !existed || self.sessions.get(client).is_some() {
+            return Outcome::Done;
+        }
+        let mut lost = 0;
+        for event in scope.out.events.iter().skip(earlier_events) {
+            if let Event::Removed { removal, .. } = event
+                && removal.reason == RemovalReason::SessionDeleted
+            {
+                lost += removal.messages;
+            }
+        }
+        Outcome::Purged(usize::try_from(lost).unwrap_or(usize::MAX))
     }
 
     /// Ends a session's connection: raises the lifecycle event, handles the Will, and removes the
