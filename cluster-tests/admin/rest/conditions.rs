@@ -1,5 +1,7 @@
 //! Conditional requests on users, roles and bans, and the warnings about likely mistakes.
 
+use std::process::Command;
+
 use reqwest::Method;
 use serde_json::{Value, json};
 
@@ -9,7 +11,9 @@ use crate::harness::client::{Client, Options};
 use crate::harness::config::Config;
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
+use crate::harness::script::run;
 use crate::harness::trio::Trio;
+use crate::harness::{SOON, program};
 
 const USER: &str = "access/users/car";
 const ROLE: &str = "access/roles/admin";
@@ -111,6 +115,16 @@ async fn a_ban_says_whom_it_covers_and_which_ban_it_replaces() {
         ["car-5"]
     );
 
+    for line in [
+        &["client", "subscribe", "car-5", "a/b "][..],
+        &["pub", " a/b", "x"],
+        &["sub", "a/b ", "--timeout", "1"],
+    ] {
+        let mut command = Command::new(program());
+        let finished = run(command.args(line).args(["--url", &api.base]), SOON);
+        assert!(finished.stderr.contains("white space"), "{finished:?}");
+    }
+
     let for_good = json!({"clientId": "thief", "reason": "stolen"});
     let for_an_hour = json!({"clientId": "thief", "durationSeconds": 3600});
     let if_new = ("If-None-Match", "*");
@@ -159,6 +173,10 @@ async fn a_dry_run_gives_the_passwords_that_the_import_sets_and_a_viewer_gets_no
     for field in ["users", "updated", "generatedPasswords"] {
         assert_eq!(planned[field], done[field], "{field}");
     }
+
+    let request = api.request(Method::PUT, "access/users/tram");
+    let without_password = answer(request.json(&json!({}))).await;
+    refused(without_password, 400, "tokens or client certificates");
 
     let viewer = api.with_token(api::VIEWER_TOKEN);
     let response = viewer.request(Method::GET, USER).send().await.unwrap();

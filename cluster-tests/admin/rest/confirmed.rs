@@ -1,5 +1,6 @@
 //! A destructive request acts on what was counted, and reports what it has removed.
 
+use reqwest::Method;
 use serde_json::{Value, json};
 use troupemq_mqtt::QoS::AtLeastOnce;
 
@@ -25,6 +26,19 @@ async fn counted(api: &Api, path: &str, field: &str, count: usize) -> String {
 
 fn removed(count: usize) -> (u16, Value) {
     (200, json!({ "removed": count }))
+}
+
+/// Deletes a session or a channel. Returns the stored and the in-memory messages that it reports.
+async fn deleted(api: &Api, path: &str) -> [usize; 2] {
+    let response = api.request(Method::DELETE, path).send().await.unwrap();
+    assert!(
+        [204, 404].contains(&response.status().as_u16()),
+        "{response:?}"
+    );
+    ["troupemq-removed", "troupemq-removed-in-memory"].map(|name| {
+        let header = response.headers().get(name);
+        header.map_or(0, |count| count.to_str().unwrap().parse().unwrap())
+    })
 }
 
 /// One request reaches the leader of the queue's shard, and two do not. The dispatcher reserves
@@ -117,6 +131,38 @@ async fn a_purge_of_a_client_spares_later_messages_and_a_later_session() {
     assert_eq!(purged, removed(24 - received.len()));
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn two_operators_who_delete_a_session_are_told_of_each_message_once() {
+    let _permit = acquire(Weight::Node);
+    let node = api::node("");
+    let api = Api::of(&node);
+    for id in ["named", "abandoned"] {
+        let options = Options::v5(id).persistent();
+        let device = Client::subscribed(node.mqtt(), &options, &["t"]).await;
+        device.disconnect().await;
+    }
+    let sessions = "mqtt/abandoned-sessions?offlineSeconds=0";
+    counted(&api, sessions, "total", 2).await;
+    let options = Options::v5("clean").receive_maximum(1).manual_ack();
+    let _clean = Client::subscribed(node.mqtt(), &options, &["t"]).await;
+    let mut publisher = Client::connect(node.mqtt(), &Options::v5("publisher")).await;
+    for _ in 0..3 {
+        publisher.publish("t", b"x", AtLeastOnce).await;
+    }
+
+    let named = "mqtt/clients/named";
+    let (one, two) = tokio::join!(deleted(&api, named), deleted(&api, named));
+    assert_eq!((one.min(two), one.max(two)), ([0, 0], [3, 0]));
+    let (one, two) = tokio::join!(api.delete(sessions), api.delete(sessions));
+    let sum = |field: &str| one.1[field].as_u64().unwrap() + two.1[field].as_u64().unwrap();
+    assert_eq!(["total", "messages", "reconnected"].map(sum), [1, 3, 0]);
+    counted(&api, "mqtt/clients/clean/queue/count", "count", 3).await;
+    assert_eq!(
+        api.command(&["client", "delete", "clean"]),
+        "deleted clean, which held 0 messages on disk and about 3 in memory\n"
+    );
+}
+
 #[tokio::test]
 async fn sessions_and_retained_messages_that_match_only_after_the_count_stay() {
     let _permit = acquire(Weight::Node);
@@ -196,4 +242,24 @@ async fn a_channel_moves_and_purges_what_was_counted_and_a_slash_stands_for_a_do
         api.texts("kubemq/channels", "name").await,
         ["dead", "jobs.retry"]
     );
+
+    let command = ["channel", "return", "queues", "dead", "--to", "jobs.retry"];
+    let found = api.command(&[&command[..], &["--dry-run"]].concat());
+    let up_to = found.split_whitespace().next_back().unwrap();
+    sender.publish("queues/dead", b"5", AtLeastOnce).await;
+    assert_eq!(
+        api.command(&[&command[..], &["--up-to", up_to]].concat()),
+        "messages sent back: 1\n"
+    );
+    counted(&api, &format!("{retry}/count"), "count", 2).await;
+
+    let download = api.request(Method::GET, &format!("{dead}/messages/payload?sequence=4"));
+    assert_eq!(download.send().await.unwrap().text().await.unwrap(), "5");
+    let moved = api
+        .get(&format!("{dead}/messages/payload?sequence=3"))
+        .await;
+    refused(moved, 404, "not found");
+    let channel = "kubemq/channels/queues/jobs.retry";
+    let (one, two) = tokio::join!(deleted(&api, channel), deleted(&api, channel));
+    assert_eq!((one.min(two), one.max(two)), ([0, 0], [2, 0]));
 }

@@ -4,7 +4,7 @@ use reqwest::Method;
 use serde_json::json;
 use troupemq_mqtt::QoS::AtLeastOnce;
 
-use super::api::{self, Api, answer, refused};
+use super::api::{self, Api, answer, encoded, refused};
 use crate::harness::client::{Client, Options};
 use crate::harness::permit::{Weight, acquire};
 use crate::harness::{SOON, wait};
@@ -46,6 +46,47 @@ async fn abandoned_sessions_findings_and_in_memory_queues_have_further_pages() {
             (all == expected).then_some(())
         })
         .await;
+    }
+}
+
+#[tokio::test]
+async fn a_large_payload_is_downloaded_whole_from_each_queue_until_it_leaves() {
+    let _permit = acquire(Weight::Node);
+    let node = api::node("");
+    let api = Api::of(&node);
+    let options = Options::v5("stored").persistent();
+    let device = Client::subscribed(node.mqtt(), &options, &["t"]).await;
+    device.disconnect().await;
+    let slow = |id: &str| Options::v5(id).receive_maximum(1).manual_ack();
+    let mut clean = Client::subscribed(node.mqtt(), &slow("memory"), &["t"]).await;
+    let _worker = Client::subscribed(node.mqtt(), &slow("worker"), &["$share/g/t"]).await;
+    let payload: Vec<u8> = (0..=250).cycle().take(1_100_000).collect();
+    let mut camera = Client::connect(node.mqtt(), &Options::v5("camera")).await;
+    for payload in [b"1".as_slice(), b"2", &payload] {
+        camera.publish("t", payload, AtLeastOnce).await;
+    }
+    let shared = format!("mqtt/shared-subscriptions/{}/queue", encoded("$share/g/t"));
+    for queue in [
+        "mqtt/clients/stored/queue",
+        "mqtt/clients/memory/queue",
+        &shared,
+    ] {
+        let id = wait::until_async(queue, SOON, async || {
+            let last = api.all(queue).await.pop()?;
+            last["payloadId"].as_str().map(str::to_owned)
+        })
+        .await;
+        if queue.contains("memory") {
+            // The message moves up after it was listed.
+            let first = clean.message().await;
+            clean.puback(&first).await;
+            assert_eq!(clean.text().await, "2");
+        }
+        let path = format!("{queue}/payload?payloadId={id}");
+        let download = api.request(Method::GET, &path).send().await.unwrap();
+        assert!(download.bytes().await.unwrap() == payload, "{queue}");
+        assert_eq!(api.delete(queue).await.0, 200);
+        refused(api.get(&path).await, 404, "no longer in the queue");
     }
 }
 

@@ -48,6 +48,16 @@ struct Offline {
     subscriptions: usize,
 }
 
+/// What has become of a session that was to be deleted.
+#[derive(Clone, Copy)]
+enum Deletion {
+    /// With this number of messages.
+    Done(usize),
+    /// Another request has deleted it, or it has expired.
+    AlreadyGone,
+    Reconnected,
+}
+
 impl Admin {
     /// Finds the sessions, and deletes them unless it is a dry run. Also returns the position of
     /// the next page.
@@ -109,9 +119,17 @@ impl Admin {
                     ))
                 })?;
                 let mut deleted = deleted.into_iter();
-                result.reconnected += found
-                    .extract_if(.., |_| deleted.next() == Some(false))
-                    .count();
+                found.retain_mut(|(_, session)| match deleted.next() {
+                    Some(Deletion::Done(messages)) => {
+                        session.messages = messages;
+                        true
+                    }
+                    Some(Deletion::Reconnected) => {
+                        result.reconnected += 1;
+                        false
+                    }
+                    Some(Deletion::AlreadyGone) | None => false,
+                });
             }
             for (
                 client,
@@ -154,12 +172,12 @@ impl Admin {
         Ok((result, next))
     }
 
-    /// Returns for each session whether it is gone. Each batch is followed by an equally long pause,
-    /// which leaves half of the time to clients and lets followers keep up.
+    /// Each batch is followed by an equally long pause, which leaves half of the time to clients
+    /// and lets followers keep up.
     async fn delete_in_batches(
         &self,
         mut rest: &[(ByteString, Offline)],
-    ) -> Result<Vec<bool>, SubmitError> {
+    ) -> Result<Vec<Deletion>, SubmitError> {
         let mut deleted = Vec::with_capacity(rest.len());
         while !rest.is_empty() {
             let len = batch_len(rest.iter().map(|(_, it)| it.messages + it.subscriptions));
@@ -175,13 +193,13 @@ impl Admin {
         Ok(deleted)
     }
 
-    /// Returns whether the session is gone. The shard keeps it if its client has connected since it
-    /// was read, so the command can be repeated after an unknown outcome.
+    /// The shard keeps the session if its client has connected since it was read, so the command
+    /// can be repeated after an unknown outcome.
     async fn delete_offline(
         &self,
         client: &ByteString,
         session: &Offline,
-    ) -> Result<bool, SubmitError> {
+    ) -> Result<Deletion, SubmitError> {
         let shard = self.node.shard_of(client);
         let remove = Command::RemoveAbandoned {
             client: client.clone(),
@@ -189,21 +207,28 @@ impl Admin {
         };
         let command = session.connection.guard(remove);
         let started = Instant::now();
+        let mut is_repeated = false;
         let outcome = loop {
             match self.cluster.submit(shard, command.clone()).await {
+                Ok(Outcome::Purged(messages)) => return Ok(Deletion::Done(messages)),
                 Ok(outcome) => break outcome,
                 Err(error) if started.elapsed() > RETRY_TIME => return Err(error),
                 Err(_) => tokio::time::sleep(RETRY_INTERVAL).await,
             }
+            is_repeated = true;
         };
         // The client may have started a new session right after the deletion.
         let is_gone = |state: &State| {
             state.stored_session(client).is_none()
                 || (!matches!(outcome, Outcome::Stale) && state.is_replaced(&session.connection))
         };
-        self.cluster
-            .read(shard, is_gone)
-            .ok_or(SubmitError::Unknown)
+        match self.cluster.read(shard, is_gone) {
+            // The attempt whose outcome is unknown has deleted it.
+            Some(true) if is_repeated => Ok(Deletion::Done(session.messages)),
+            Some(true) => Ok(Deletion::AlreadyGone),
+            Some(false) => Ok(Deletion::Reconnected),
+            None => Err(SubmitError::Unknown),
+        }
     }
 }
 

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use troupemq_config::settings::Network;
 use troupemq_core::replica::session::StoredSession;
 use troupemq_core::replica::{
-    Command, ConnectionRef, Identity, NodeId, QueueOwner, State, Subject,
+    Command, ConnectionRef, Identity, NodeId, Outcome, QueueOwner, State, Subject,
 };
 use troupemq_core::signal::ConnectionFacts;
 use troupemq_mqtt::{ReasonCode, codec, topic_filter};
@@ -23,7 +23,7 @@ use super::scan::{CHUNK_MAX, Chunk, PAGE_BYTES_MAX, Scan};
 use super::{Admin, Cursor, Listing, typed_text};
 use crate::rest::ApiError;
 use crate::rest::model::{
-    CertificateInformation, ClientDetails, ClientItem, ConnectionDetails, LastConnection,
+    CertificateInformation, ClientDetails, ClientItem, ConnectionDetails, Deleted, LastConnection,
     ProxyInformation, QueuedMessageStrategy, Restrictions, Subscription, Timestamp, TlsInformation,
     Tlv,
 };
@@ -32,8 +32,8 @@ use crate::rest::model::{
 const SUBSCRIPTIONS_PER_PAGE: usize = 10_000;
 /// The most keys that are compared with a cursor whose key was cut.
 pub(super) const CANDIDATES_MAX: usize = 2_500;
-/// A node that does not answer delays a client's details by at most this.
-const HOLDING_TIMEOUT: Duration = Duration::from_millis(500);
+/// A node that does not answer delays a client's details or its deletion by at most this.
+const BRIEF_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Conditions that a client must all meet.
 #[derive(Debug, Clone, Default)]
@@ -413,7 +413,7 @@ impl Admin {
             .cluster
             .members()
             .into_iter()
-            .map(|member| self.ask(member.id, &request, HOLDING_TIMEOUT));
+            .map(|member| self.ask(member.id, &request, BRIEF_TIMEOUT));
         join_all(asked)
             .await
             .into_iter()
@@ -510,7 +510,7 @@ impl Admin {
     }
 
     /// Ends the client's connection and its session.
-    pub(crate) async fn delete_client(&self, id: &str, will: bool) -> Result<(), ApiError> {
+    pub(crate) async fn delete_client(&self, id: &str, will: bool) -> Result<Deleted, ApiError> {
         let session = self.session(id).await?;
         let command = Command::RemoveSession {
             client: session.client,
@@ -519,8 +519,24 @@ impl Admin {
         };
         let command = self.session_identity(id)?.guard(command);
         let forgotten = self.forget_login(&session.facts).await;
-        self.cluster.submit(self.node.shard_of(id), command).await?;
-        forgotten
+        let mut local: Option<LocalConnection> = None;
+        if let Some(connection) = session.connection {
+            let request = Request::Connection(connection);
+            let answer = self.ask(connection.node, &request, BRIEF_TIMEOUT).await;
+            local = answer.unwrap_or(None);
+        }
+        let deleted = match self.cluster.submit(self.node.shard_of(id), command).await? {
+            Outcome::Purged(stored) => Deleted {
+                stored,
+                in_memory: local.map_or(0, |local| local.queued),
+            },
+            // Another operator or the client itself has ended the session first.
+            _ => Deleted {
+                stored: 0,
+                in_memory: 0,
+            },
+        };
+        forgotten.map(|()| deleted)
     }
 
     /// The session that the local replica has for a client id.

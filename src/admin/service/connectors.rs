@@ -2,12 +2,15 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use troupemq_core::replica::consumer;
 use troupemq_server::consumer::{ConnectorStatus, Description, dead_letter_queue};
 
 use super::{Admin, Cursor, Listing, QueueOwner};
 use crate::rest::ApiError;
-use crate::rest::model::{Connector, MessageView, ReplayResult, Selection, Timestamp, UpTo};
+use crate::rest::model::{
+    Connector, MessageView, PayloadId, ReplayResult, Selection, Timestamp, UpTo,
+};
 
 impl Admin {
     pub(crate) async fn connectors(&self) -> Vec<Connector> {
@@ -123,6 +126,19 @@ impl Admin {
             payload_bytes_max,
         )
         .await
+    }
+
+    /// The whole payload of a message that [`Self::peek_connector`] has listed.
+    pub(crate) async fn connector_payload(
+        &self,
+        name: &str,
+        id: PayloadId,
+    ) -> Result<Bytes, ApiError> {
+        let client = consumer::client_id(name);
+        let shard = self.node.shard_of(&client);
+        self.catch_up([shard]).await?;
+        self.stored_payload(shard, &QueueOwner::Client(client), id)
+            .await
     }
 
     /// The messages of a connector's backlog, including those that it is writing.

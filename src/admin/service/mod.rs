@@ -34,6 +34,7 @@ mod traces;
 mod typed_text;
 pub(crate) mod users;
 
+pub use typed_text::padding_warning;
 #[cfg(any(test, feature = "fuzzing"))]
 pub use users::import::fuzz;
 pub use users::import::logins::plain_logins;

@@ -20,7 +20,7 @@ use super::files::AdminFile;
 use super::records::Entry;
 use super::{Admin, BanTarget, ClusterCommand, FindingSearch};
 use crate::rest::ApiError;
-use crate::rest::model::{Ban, CheckRequest, Page};
+use crate::rest::model::{Ban, CheckRequest, Page, PayloadId};
 
 const SERVICE: &str = "admin";
 pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
@@ -88,6 +88,12 @@ pub(super) enum Request {
         through_ms: u64,
     },
     SearchAuditLog(AuditSearch),
+    /// Only a node that knows it lists a `PayloadId`.
+    PayloadPart {
+        connection: ConnectionRef,
+        id: PayloadId,
+        offset: usize,
+    },
 }
 
 /// Sends a request to this node's service, for a caller that does not have it.
@@ -165,6 +171,11 @@ impl Admin {
             } => json(&Ok(self
                 .peek_local_queue(connection, skipped, limit, payload_bytes_max)
                 .await)),
+            Request::PayloadPart {
+                connection,
+                id,
+                offset,
+            } => json(&Ok(self.local_payload_part(connection, id, offset).await)),
             Request::PurgeQueue(connection) => {
                 let bound = PurgeBound {
                     before_seq: 0,

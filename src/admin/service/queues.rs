@@ -3,6 +3,9 @@
 //! A connected client has two queues: the stored one of its session, and one in the memory of its
 //! node, for QoS 0 and for clean sessions.
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
 use bytestring::ByteString;
 use troupemq_core::replica::session::{Queue, QueueEntry, QueueHead};
 use troupemq_core::replica::{self, ConnectionRef, QueueRead, ShardId, State, Subject};
@@ -14,7 +17,7 @@ use super::peers::{Request, TIMEOUT};
 use super::scan::{CHUNK_MAX, PAGE_BYTES_MAX, Scan};
 use super::{Admin, Cursor, Listing, blocking};
 use crate::rest::ApiError;
-use crate::rest::model::{MessageView, Page, QueueItem, QueueKind, Timestamp};
+use crate::rest::model::{MessageView, Page, PayloadId, QueueItem, QueueKind, Timestamp};
 
 /// A cursor from this number on is a position in the in-memory queue.
 const IN_MEMORY: u64 = 1 << 63;
@@ -117,7 +120,13 @@ impl Admin {
                 }
                 after = entry.seq;
                 if let Some(message) = entry.message.filter(|message| !message.is_expired(now_ms)) {
-                    let item = view(&message, entry.qos, entry.retain, payload_bytes_max);
+                    let item = view(
+                        &message,
+                        entry.seq,
+                        entry.qos,
+                        entry.retain,
+                        payload_bytes_max,
+                    );
                     bytes += item.size_bytes();
                     items.push(item);
                 }
@@ -146,6 +155,83 @@ impl Admin {
         let has_more = self.knows_version_12(connection.node) && !peek(listed, 1).await.is_empty();
         let next = has_more.then(|| Cursor::after_number(IN_MEMORY.saturating_add(listed)));
         Ok(Listing { items, next })
+    }
+
+    /// The whole payload of a message that [`Self::peek`] has listed.
+    pub(crate) async fn queued_payload(
+        &self,
+        owner: &QueueOwner,
+        id: PayloadId,
+    ) -> Result<Bytes, ApiError> {
+        match self.locate(owner).await? {
+            (_, Some(connection)) if id.position >= IN_MEMORY => {
+                self.in_memory_payload(connection, id).await
+            }
+            (shard, _) => self.stored_payload(shard, owner, id).await,
+        }
+    }
+
+    pub(super) async fn stored_payload(
+        &self,
+        shard: ShardId,
+        owner: &QueueOwner,
+        id: PayloadId,
+    ) -> Result<Bytes, ApiError> {
+        if !(1..IN_MEMORY).contains(&id.position) {
+            return Err(no_longer_queued());
+        }
+        let read = self.read_entries(shard, owner, id.position - 1, 1).await?;
+        let entry = read.and_then(|(_, mut entries)| entries.pop());
+        let message = entry
+            .filter(|entry| entry.seq == id.position)
+            .and_then(|entry| entry.message);
+        match message {
+            Some(message) if id.names(&message) => Ok(message.payload.clone()),
+            _ => Err(no_longer_queued()),
+        }
+    }
+
+    /// Fetches a payload in parts, so that it delays nothing else on the link to its node.
+    async fn in_memory_payload(
+        &self,
+        connection: ConnectionRef,
+        id: PayloadId,
+    ) -> Result<Bytes, ApiError> {
+        let mut payload = Vec::new();
+        loop {
+            let offset = payload.len();
+            let request = Request::PayloadPart {
+                connection,
+                id,
+                offset,
+            };
+            let part: Option<String> = self.ask(connection.node, &request, TIMEOUT).await?;
+            let part = part.ok_or_else(no_longer_queued)?;
+            payload.extend(STANDARD.decode(part).map_err(ApiError::internal)?);
+            if payload.len() < offset + REMOTE_BYTES_MAX {
+                return Ok(payload.into());
+            }
+        }
+    }
+
+    /// Returns base64, or `None` if the message has left the in-memory queue.
+    pub(super) async fn local_payload_part(
+        &self,
+        connection: ConnectionRef,
+        id: PayloadId,
+        offset: usize,
+    ) -> Option<String> {
+        if !self.is_local(connection) {
+            return None;
+        }
+        // The message moves up as those before it are sent.
+        let count = usize::try_from(id.position.checked_sub(IN_MEMORY)? + 1).ok()?;
+        let deliveries = inspection::queue(&self.node, connection.connection, count)
+            .await
+            .first;
+        let delivery = deliveries.iter().rfind(|it| id.names(&it.message))?;
+        let rest = delivery.message.payload.get(offset..)?;
+        Some(STANDARD.encode(rest.get(..REMOTE_BYTES_MAX).unwrap_or(rest)))
     }
 
     /// The next entries, and the sequence number up to which they are complete. `None` at the end.
@@ -285,9 +371,11 @@ impl Admin {
         let deliveries = inspection::queue(&self.node, connection.connection, count)
             .await
             .first;
-        let views = deliveries.iter().skip(skipped).map(|delivery| {
+        let listed = (IN_MEMORY..).zip(&deliveries).skip(skipped);
+        let views = listed.map(|(position, delivery)| {
             view(
                 &delivery.message,
+                position,
                 delivery.qos,
                 delivery.retain,
                 payload_bytes_max,
@@ -314,12 +402,24 @@ pub(crate) fn group_id(name: &str) -> Option<GroupId> {
 }
 
 /// A message with the flags that its receiver gets.
-fn view(message: &Message, qos: QoS, retain: bool, payload_bytes_max: usize) -> MessageView {
+fn view(
+    message: &Message,
+    position: u64,
+    qos: QoS,
+    retain: bool,
+    payload_bytes_max: usize,
+) -> MessageView {
+    let is_cut = message.payload.len() > payload_bytes_max;
     MessageView {
+        payload_id: is_cut.then(|| PayloadId::of(message, position).to_string()),
         qos: qos as u8,
         retain,
         ..MessageView::of(message, payload_bytes_max)
     }
+}
+
+fn no_longer_queued() -> ApiError {
+    ApiError::missing("The message is no longer in the queue")
 }
 
 /// `None` if the queue is empty.

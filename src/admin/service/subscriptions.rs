@@ -20,9 +20,12 @@ use troupemq_session::kubemq;
 use super::clients::is_internal;
 use super::peers::Request;
 use super::scan::{CHUNK_MAX, Chunk, Scan};
+use super::typed_text::padding_warning;
 use super::{Admin, Cursor, Listing};
 use crate::rest::ApiError;
-use crate::rest::model::{ClientSubscription, NewSubscription, QosLevel, Subscription};
+use crate::rest::model::{
+    AddedSubscription, ClientSubscription, NewSubscription, QosLevel, Subscription,
+};
 
 impl Admin {
     /// A page of the subscriptions that share a topic with `search`, in the order of their clients.
@@ -56,7 +59,7 @@ impl Admin {
         &self,
         id: &str,
         new: &NewSubscription,
-    ) -> Result<Subscription, ApiError> {
+    ) -> Result<AddedSubscription, ApiError> {
         let limits = &self.node.settings.session;
         if let Some(fault) = self.node.topic_size_fault(&new.topic_filter) {
             return Err(super::publish::invalid("topicFilter", fault));
@@ -147,7 +150,10 @@ impl Admin {
             retain_as_published: false,
             retain_handling: RetainHandling::DoNotSend,
         };
-        let view = Subscription::of(&filter, options, None);
+        let view = AddedSubscription {
+            subscription: Subscription::of(&filter, options, None),
+            warnings: Vec::from_iter(padding_warning("topic filter", &new.topic_filter)),
+        };
         let subscriptions = vec![SubscriptionRecord {
             filter,
             options,

@@ -9,7 +9,7 @@ pub(super) fn contains(text: &str, term: &str) -> bool {
 }
 
 /// White space is a valid part of a name or a topic, but around one it was probably pasted.
-pub(super) fn padding_warning(kind: &str, text: &str) -> Option<String> {
+pub fn padding_warning(kind: &str, text: &str) -> Option<String> {
     (text.trim() != text).then(|| {
         format!("the {kind} {text:?} begins or ends with white space, which must match too")
     })

@@ -12,6 +12,8 @@ const mqtt = createRequire(import.meta.url)("mqtt");
 const { OPERATOR_TOKEN, WEBHOOK_PORT } = process.env;
 /** More than one page of a list. */
 const DEVICES = 101;
+/** Longer than a list gives a payload. */
+const LARGE = Buffer.alloc(1_050_000, Buffer.from([0xff, 0]));
 const dialog = page.getByRole("dialog");
 const toast = page.locator("#toast");
 const go = (address) => page.goto(`${origin}/console/#/${address}`);
@@ -39,6 +41,10 @@ async function confirmAfter(name, text, meanwhile, within = main) {
   await button(name, dialog).click();
 }
 
+async function hasLargePayload(within) {
+  assert.ok((await exported(within)).at(-1).endsWith(`,"${LARGE.toString("hex")}","hex"`), "the exported payload is whole");
+}
+
 async function purge(publisher) {
   const worker = await connect("worker", { properties: { receiveMaximum: 1 } });
   const received = [];
@@ -63,6 +69,17 @@ async function disconnect() {
   await go("client?id=twice");
   await confirmAfter("Disconnect", "The connection is closed", () => other("DELETE", "mqtt/clients/twice/connection"));
   await sees("twice was offline already.", toast);
+}
+
+async function exportAndDeleteSession(publisher) {
+  const camera = await connect("camera", { clean: false, properties: { sessionExpiryInterval: 3600 } });
+  await camera.subscribeAsync("ok/images", { qos: 1 });
+  await camera.endAsync();
+  await publisher.publishAsync("ok/images", LARGE, { qos: 1 });
+  await go("client?id=camera");
+  await hasLargePayload(region("Queue"));
+  await confirmAfter("Delete session", "1 queued message", () => publisher.publishAsync("ok/images", "later", { qos: 1 }));
+  await sees("Deleted the session of camera. It held 2 messages.", toast);
 }
 
 async function abandonedSessionsAndFindings() {
@@ -93,8 +110,7 @@ async function abandonedSessionsAndFindings() {
 }
 
 async function retained(publisher) {
-  const binary = Buffer.alloc(1_050_000, Buffer.from([0xff, 0]));
-  const payloads = { binary, long: "x".repeat(3000), lines: "a\n=b", cold: "-5.5", ...numbers(50).map(String) };
+  const payloads = { binary: LARGE, long: "x".repeat(3000), lines: "a\n=b", cold: "-5.5", ...numbers(50).map(String) };
   await Promise.all(Object.entries(payloads).map(([name, payload]) => publisher.publishAsync(`ok/plant/${name}`, payload, { qos: 1, retain: true })));
   await page.getByRole("searchbox").fill("ok");
   await page.keyboard.press("Enter");
@@ -102,7 +118,7 @@ async function retained(publisher) {
   await sees("50 shown");
   const lines = await exported(main);
   const ending = (name) => lines.find((line) => line.startsWith(`"ok/plant/${name}"`)).split('Z",')[1];
-  assert.ok(ending("binary") === `"${binary.toString("hex")}","hex"`, "the binary payload is whole");
+  assert.ok(ending("binary") === `"${LARGE.toString("hex")}","hex"`, "the binary payload is whole");
   assert.deepEqual(["long", "lines", "cold"].map(ending), [`"${payloads.long}","text"`, '"610a3d62","hex"', '-5.5,"text"']);
   await confirmAfter("Delete all", "This deletes 54 retained messages", () => publisher.publishAsync("ok/later", "x", { qos: 1, retain: true }));
   await sees("Deleted 54 retained messages.", toast);
@@ -189,13 +205,14 @@ async function replay(publisher) {
     }
     response.writeHead(accepts ? 200 : 422).end();
   }).listen(Number(WEBHOOK_PORT), "127.0.0.1");
-  await Promise.all(numbers(24).map(() => publisher.publishAsync("ok/orders", "x", { qos: 1 })));
+  await Promise.all(numbers(24).map((number) => publisher.publishAsync("ok/orders", number < 23 ? "x" : LARGE, { qos: 1 })));
   await until(async () => (await other("GET", "connectors")).items.some(({ deadLetters, backlog }) => deadLetters === 24 && backlog === 0));
   await open("Connectors");
   await sees("Dead letters are not retried until you replay them.");
   assert.doesNotMatch(await main.innerText(), /keeps (re)?trying/);
   await main.getByRole("link", { name: "Dead letters" }).click();
   await sees("20 of 24");
+  await hasLargePayload(main);
   accepts = true;
   await confirmAfter("Replay dead letters", "Replay the 24 dead letters", () => {});
   await until(() => accepted > 0);
@@ -209,10 +226,16 @@ async function replay(publisher) {
 
 async function sendBack() {
   const sender = await connect("sender", {}, brokers[1]);
-  await sender.publishAsync("queues/dead", "x", { qos: 1 });
+  await sender.publishAsync("queues/dead", LARGE, { qos: 1 });
   await go("channels?type=queues&name=dead");
+  await hasLargePayload(region("Messages"));
   await confirmAfter("Send back", "Of the 1 waiting message", () => dialog.getByLabel("Or move all").fill("jobs/retry"));
   await sees("Sent 1 message to jobs.retry.", toast);
+  await until(async () => (await other("GET", "kubemq/channels/queues/jobs.retry")).channel?.messages === 1);
+  await open("Channels");
+  const sendAnother = () => sender.publishAsync("queues/jobs/retry", "later", { qos: 1 });
+  await confirmAfter("Delete", "It holds 1 message now.", sendAnother, main.getByRole("row", { name: "jobs.retry" }));
+  await sees("Deleted jobs.retry. It held 2 messages.", toast);
 }
 
 async function trace(publisher) {
@@ -257,6 +280,7 @@ await run(async () => {
   await logIn("ann", "ann's password");
   await sees("Clients can connect.");
   await purge(publisher);
+  await exportAndDeleteSession(publisher);
   await abandonedSessionsAndFindings();
   await disconnect();
   await retained(publisher);

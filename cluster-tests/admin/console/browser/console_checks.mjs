@@ -242,6 +242,8 @@ async function failover() {
   await inspect("overview");
   await page.goto(`${origin}/console/#/client?id=robot-03`);
   await sees("Its node node3 was lost.");
+  await open("Traces");
+  await sees("No answer from node3. A download lacks the packets");
 
   await open("Failover timeline");
   await ask("start node3");

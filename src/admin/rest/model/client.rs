@@ -284,6 +284,15 @@ pub struct Subscription {
     pub subscription_identifier: Option<u32>,
 }
 
+#[derive(Debug, Serialize, ToSchema)]
+pub(crate) struct AddedSubscription {
+    #[serde(flatten)]
+    pub subscription: Subscription,
+    /// What probably does not do what was meant.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
+}
+
 /// A subscription in the list of all clients' subscriptions.
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]

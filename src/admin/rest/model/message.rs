@@ -52,6 +52,9 @@ pub struct MessageView {
     pub payload_bytes: usize,
     /// Whether `payload` or `userProperties` is incomplete.
     pub truncated: bool,
+    /// If the payload of a queued message is cut: the value with which to download all of it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub payload_id: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub content_type: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -99,6 +102,7 @@ impl MessageView {
             payload_bytes: message.payload.len(),
             truncated: message.payload.len() > payload_bytes_max
                 || user_properties.len() < message.user_properties.len(),
+            payload_id: None,
             content_type: message.content_type.as_deref().map(str::to_owned),
             response_topic: message.response_topic.as_deref().map(str::to_owned),
             correlation_data: message

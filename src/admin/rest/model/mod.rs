@@ -10,6 +10,7 @@ mod forecast;
 mod management;
 mod memory;
 mod message;
+mod payload_id;
 mod precondition;
 mod selection;
 mod timestamp;
@@ -29,6 +30,7 @@ pub use forecast::*;
 pub use management::*;
 pub use memory::MemoryReport;
 pub use message::*;
+pub(crate) use payload_id::PayloadId;
 pub(crate) use precondition::{Precondition, Tagged, entity_tag};
 pub use selection::{Selection, UpTo};
 pub use timestamp::Timestamp;
@@ -86,4 +88,17 @@ pub(crate) struct Problem {
 #[derive(Debug, Clone, Copy, Serialize, Deserialize, ToSchema)]
 pub struct Removed {
     pub removed: usize,
+}
+
+/// The messages that were deleted with their session or channel.
+#[derive(Debug, Clone, Copy)]
+pub struct Deleted {
+    pub stored: usize,
+    /// Those of a connection's in-memory queue. It is an estimate from just before the deletion.
+    pub in_memory: usize,
+}
+
+impl Deleted {
+    pub const STORED_HEADER: &str = "troupemq-removed";
+    pub const IN_MEMORY_HEADER: &str = "troupemq-removed-in-memory";
 }

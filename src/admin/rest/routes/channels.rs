@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use actix_web::http::StatusCode;
-use actix_web::web::{Data, Json, Path};
+use actix_web::web::{Bytes, Data, Json, Path};
 use actix_web::{HttpRequest, HttpResponse, ResponseError, delete, get, post};
 use futures_util::future::BoxFuture;
 use serde::Deserialize;
@@ -11,10 +11,10 @@ use utoipa::IntoParams;
 
 use super::paging::{After, Counted, Limit, Preview, page};
 use super::queues::{PeekQuery, removed};
-use super::{Answer, module, no_content};
+use super::{Answer, RawPayload, deletion_response, module};
 use crate::rest::model::{
-    Channel, ChannelMessage, ChannelResponse, ChannelType, NewChannel, Page, Removed, Returned,
-    Selection, UpTo,
+    Channel, ChannelMessage, ChannelResponse, ChannelType, Deleted, NewChannel, Page, Removed,
+    Returned, Selection, UpTo,
 };
 use crate::rest::{ApiError, Body, Caller, Module, Params};
 use crate::service::{Cursor, Listing};
@@ -35,7 +35,8 @@ pub trait ChannelAdmin: Send + Sync + 'static {
     ) -> Pending<'a, Vec<Channel>>;
     fn show<'a>(&'a self, kind: ChannelType, name: &'a str) -> Pending<'a, Channel>;
     fn create<'a>(&'a self, kind: ChannelType, name: &'a str) -> Pending<'a, ()>;
-    fn delete<'a>(&'a self, kind: ChannelType, name: &'a str) -> Pending<'a, ()>;
+    /// Returns the number of messages that the channel held.
+    fn delete<'a>(&'a self, kind: ChannelType, name: &'a str) -> Pending<'a, usize>;
     /// The oldest messages of a queue or a store, from the sequence `first` on.
     fn peek<'a>(
         &'a self,
@@ -45,6 +46,13 @@ pub trait ChannelAdmin: Send + Sync + 'static {
         max: usize,
         payload_bytes_max: usize,
     ) -> Pending<'a, Vec<ChannelMessage>>;
+    /// The whole payload of a message that `peek` has listed. `None` if it is gone.
+    fn payload<'a>(
+        &'a self,
+        kind: ChannelType,
+        name: &'a str,
+        sequence: u64,
+    ) -> Pending<'a, Option<Bytes>>;
     /// Moves a queue's waiting messages before a sequence to the queue `to`, or else each to the
     /// one that it came from. Returns their number.
     fn send_back<'a>(
@@ -74,6 +82,7 @@ pub(in crate::rest) fn handlers() -> Module {
         get_channel,
         delete_channel,
         peek_channel,
+        download_channel_payload,
         count_channel,
         purge_channel,
         return_messages
@@ -98,6 +107,18 @@ struct ChannelPath {
     #[param(inline)]
     kind: ChannelType,
     name: String,
+}
+
+impl ChannelPath {
+    fn check_holds_messages(&self) -> Result<(), ApiError> {
+        if matches!(self.kind, ChannelType::Queues | ChannelType::EventsStore) {
+            return Ok(());
+        }
+        Err(ApiError::invalid_path(
+            "type",
+            "only queues and events_store hold messages",
+        ))
+    }
 }
 
 /// MQTT clients write a channel's dots as slashes, and cannot reach a channel with a slash in its
@@ -218,16 +239,21 @@ async fn get_channel(channels: Channels, path: Path<ChannelPath>) -> Answer<Chan
 }
 
 /// Delete a channel and its messages
-#[utoipa::path(tag = "KubeMQ channels", params(ChannelPath), responses((status = 204, description = "The channel is deleted.")))]
+#[utoipa::path(
+    tag = "KubeMQ channels",
+    params(ChannelPath),
+    responses((status = 204, description = "The channel is deleted.",
+        headers(("TroupeMQ-Removed" = String, description = "The number of messages that it held."))))
+)]
 #[delete("/api/v1/kubemq/channels/{type}/{name}")]
 async fn delete_channel(
     channels: Channels,
     path: Path<ChannelPath>,
 ) -> Result<HttpResponse, ApiError> {
-    channels
-        .delete(path.kind, &path.name)
-        .await
-        .map(|()| no_content())
+    Ok(deletion_response(Deleted {
+        stored: channels.delete(path.kind, &path.name).await?,
+        in_memory: 0,
+    }))
 }
 
 /// Show the messages of a queue or a store
@@ -243,12 +269,7 @@ async fn peek_channel(
     path: Path<ChannelPath>,
     query: PeekQuery,
 ) -> Answer<Page<ChannelMessage>> {
-    if !matches!(path.kind, ChannelType::Queues | ChannelType::EventsStore) {
-        return Err(ApiError::invalid_path(
-            "type",
-            "only queues and events_store hold messages",
-        ));
-    }
+    path.check_holds_messages()?;
     let limit = query.0.get()?;
     let first = Cursor::number(query.1.get()?.as_ref())?;
     let items = channels
@@ -264,6 +285,36 @@ async fn peek_channel(
         None => None,
     };
     Ok(page(&request, limit, Listing { items, next }))
+}
+
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+struct SequenceQuery {
+    /// From the list of the channel's messages.
+    sequence: u64,
+}
+
+/// Download the whole payload of a message in a queue or a store
+#[utoipa::path(
+    tag = "KubeMQ channels",
+    params(ChannelPath, SequenceQuery),
+    responses(
+        (status = 200, description = "The payload.", body = RawPayload, content_type = "application/octet-stream"),
+        (status = 404, description = "The channel no longer has the message.")
+    )
+)]
+#[get("/api/v1/kubemq/channels/{type}/{name}/messages/payload")]
+async fn download_channel_payload(
+    channels: Channels,
+    path: Path<ChannelPath>,
+    query: Params<SequenceQuery>,
+) -> Result<HttpResponse, ApiError> {
+    path.check_holds_messages()?;
+    let found = channels
+        .payload(path.kind, &path.name, query.sequence)
+        .await?;
+    let payload = found.ok_or_else(|| ApiError::not_found(query.sequence))?;
+    Ok(RawPayload(payload).download())
 }
 
 /// Count the waiting messages of a queue

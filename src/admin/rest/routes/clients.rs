@@ -8,9 +8,9 @@ use troupemq_server::actor::auth::authorizer::Selector;
 use utoipa::IntoParams;
 
 use super::paging::{After, LIMIT_MAX, Limit, links, page, within};
-use super::{Answer, module, no_content};
+use super::{Answer, deletion_response, module, no_content};
 use crate::rest::model::{
-    CheckRequest, CheckResponse, ClientItem, ClientResponse, ClientSubscription,
+    AddedSubscription, CheckRequest, CheckResponse, ClientItem, ClientResponse, ClientSubscription,
     ConnectionResponse, ConnectionState, Diagnosis, FindingKind, FindingList, Links, ListTotals,
     NewSubscription, Page, Reauthorized, Subscription,
 };
@@ -254,7 +254,15 @@ async fn get_client(admin: Data<Admin>, id: Path<String>) -> Answer<ClientRespon
 /// Delete a client's session
 ///
 /// A connected client is disconnected with 0x98.
-#[utoipa::path(tag = "Clients", params(WillQuery), responses((status = 204, description = "The session has ended.")))]
+#[utoipa::path(
+    tag = "Clients",
+    params(WillQuery),
+    responses((status = 204, description = "The session has ended.",
+        headers(
+            ("TroupeMQ-Removed" = String, description = "The number of stored messages that it held."),
+            ("TroupeMQ-Removed-In-Memory" = String, description = "An estimate of those in its connection's memory, if it had any.")
+        )))
+)]
 #[delete("/api/v1/mqtt/clients/{clientId}")]
 async fn delete_client(
     admin: Data<Admin>,
@@ -264,7 +272,7 @@ async fn delete_client(
     admin
         .delete_client(&id, query.prevent_will_message != Some(true))
         .await
-        .map(|()| no_content())
+        .map(deletion_response)
 }
 
 /// Show whether a client is connected
@@ -323,7 +331,7 @@ async fn list_subscriptions(
     tag = "Clients",
     request_body = NewSubscription,
     responses(
-        (status = 201, description = "The subscription holds on all serving nodes.", body = Subscription),
+        (status = 201, description = "The subscription holds on all serving nodes.", body = AddedSubscription),
         (status = 409, description = "The client lacks the permission, or uses KubeMQ's topic grammar.")
     )
 )]
@@ -335,7 +343,8 @@ async fn add_subscription(
     new: Body<NewSubscription>,
 ) -> Result<HttpResponse, ApiError> {
     caller.note(new.topic_filter.clone());
-    Ok(HttpResponse::Created().json(admin.add_subscription(&id, &new).await?))
+    let added: AddedSubscription = admin.add_subscription(&id, &new).await?;
+    Ok(HttpResponse::Created().json(added))
 }
 
 /// Unsubscribe a client

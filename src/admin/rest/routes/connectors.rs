@@ -1,24 +1,26 @@
 //! Connectors.
 
 use actix_web::web::{Data, Json, Path};
-use actix_web::{HttpRequest, delete, get, post};
+use actix_web::{HttpRequest, HttpResponse, delete, get, post};
 use serde::Deserialize;
 use utoipa::IntoParams;
 
 use super::paging::{After, Counted, Limit, Preview, page};
-use super::queues::{PeekQuery, removed};
-use super::{Answer, module};
+use super::queues::{PayloadQuery, PeekQuery, removed};
+use super::{Answer, RawPayload, module};
 use crate::rest::model::{Connector, MessageView, Page, Removed, ReplayResult, Selection};
-use crate::rest::{Caller, Module, Params};
+use crate::rest::{ApiError, Caller, Module, Params};
 use crate::service::Admin;
 
 pub(super) fn routes() -> Module {
     module!(
         list_connectors,
         peek_connector,
+        download_connector_payload,
         count_connector,
         purge_connector,
         peek_dead_letters,
+        download_dead_letter_payload,
         count_dead_letters,
         purge_dead_letters,
         replay_dead_letters
@@ -64,6 +66,24 @@ async fn peek_connector(
             .peek_connector(&name, after.get()?.as_ref(), limit, preview.get()?)
             .await?,
     ))
+}
+
+/// Download the whole payload of a connector's queued message
+#[utoipa::path(
+    tag = "Connectors",
+    params(PayloadQuery),
+    responses(
+        (status = 200, description = "The payload.", body = RawPayload, content_type = "application/octet-stream"),
+        (status = 404, description = "The queue no longer has the message.")
+    )
+)]
+#[get("/api/v1/connectors/{name}/queue/payload")]
+async fn download_connector_payload(
+    admin: Data<Admin>,
+    name: Path<String>,
+    query: Params<PayloadQuery>,
+) -> Result<HttpResponse, ApiError> {
+    Ok(RawPayload(admin.connector_payload(&name, query.payload_id).await?).download())
 }
 
 /// Count a connector's queued messages
@@ -112,6 +132,26 @@ async fn peek_dead_letters(
     };
     let listing = admin.peek_connector(&queue, after.as_ref(), limit, preview);
     Ok(page(&request, limit, listing.await?))
+}
+
+/// Download the whole payload of a connector's dead letter
+#[utoipa::path(
+    tag = "Connectors",
+    params(PayloadQuery),
+    responses(
+        (status = 200, description = "The payload.", body = RawPayload, content_type = "application/octet-stream"),
+        (status = 404, description = "The queue no longer has the message.")
+    )
+)]
+#[get("/api/v1/connectors/{name}/dead-letters/payload")]
+async fn download_dead_letter_payload(
+    admin: Data<Admin>,
+    name: Path<String>,
+    query: Params<PayloadQuery>,
+) -> Result<HttpResponse, ApiError> {
+    let queue = admin.dead_letters_of(&name)?;
+    let queue = queue.ok_or_else(|| ApiError::not_found(query.payload_id))?;
+    Ok(RawPayload(admin.connector_payload(&queue, query.payload_id).await?).download())
 }
 
 /// Count a connector's dead letters

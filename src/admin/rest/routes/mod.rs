@@ -22,12 +22,12 @@ mod traces;
 mod users;
 
 use actix_web::HttpResponse;
-use actix_web::http::header::{ContentDisposition, ETag, EntityTag};
-use actix_web::web::Json;
+use actix_web::http::header::{ContentDisposition, ContentType, ETag, EntityTag};
+use actix_web::web::{Bytes, Json};
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::model::Role;
+use super::model::{Deleted, Role};
 use super::{ApiError, Caller, Module};
 
 type Answer<T> = Result<Json<T>, ApiError>;
@@ -75,6 +75,30 @@ impl ZipFile {
             .insert_header(attachment)
             .body(self.0)
     }
+}
+
+/// The bytes of a payload.
+#[derive(ToSchema)]
+#[schema(value_type = String, format = Binary)]
+struct RawPayload(Bytes);
+
+impl RawPayload {
+    fn download(self) -> HttpResponse {
+        HttpResponse::Ok()
+            .content_type(ContentType::octet_stream())
+            .insert_header(ContentDisposition::attachment("payload.bin"))
+            .body(self.0)
+    }
+}
+
+/// The numbers are in headers, because existing callers expect the status 204.
+fn deletion_response(deleted: Deleted) -> HttpResponse {
+    let mut response = HttpResponse::NoContent();
+    response.insert_header((Deleted::STORED_HEADER, deleted.stored.to_string()));
+    if deleted.in_memory > 0 {
+        response.insert_header((Deleted::IN_MEMORY_HEADER, deleted.in_memory.to_string()));
+    }
+    response.finish()
 }
 
 /// Only an operator gets the tag. That of a user is derived from its password hash too, so a viewer

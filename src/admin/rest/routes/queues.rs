@@ -1,13 +1,15 @@
 //! Queues and shared subscriptions.
 
 use actix_web::web::{Data, Json, Path};
-use actix_web::{HttpRequest, delete, get};
+use actix_web::{HttpRequest, HttpResponse, delete, get};
+use serde::Deserialize;
 use troupemq_mqtt::GroupId;
+use utoipa::IntoParams;
 
 use super::paging::{After, Counted, Limit, Preview, page};
-use super::{Answer, module};
+use super::{Answer, RawPayload, module};
 use crate::rest::model::{
-    MessageView, Page, QueueList, Removed, Selection, SharedSubscription,
+    MessageView, Page, PayloadId, QueueList, Removed, Selection, SharedSubscription,
     SharedSubscriptionResponse,
 };
 use crate::rest::{AdminSocket, ApiError, Caller, Module, Params};
@@ -17,14 +19,25 @@ pub(super) fn routes() -> Module {
     module!(
         list_queues,
         peek_client_queue,
+        download_client_payload,
         count_client_queue,
         purge_client_queue,
         list_shared,
         get_shared,
         peek_shared_queue,
+        download_shared_payload,
         count_shared_queue,
         purge_shared_queue
     )
+}
+
+#[derive(Debug, Deserialize, IntoParams)]
+#[serde(rename_all = "camelCase")]
+#[into_params(parameter_in = Query)]
+pub(super) struct PayloadQuery {
+    /// From the list of the queue's messages.
+    #[param(value_type = String)]
+    pub(super) payload_id: PayloadId,
 }
 
 /// List the fullest queues, and those that will be full
@@ -67,6 +80,25 @@ async fn peek_client_queue(
         query,
     )
     .await
+}
+
+/// Download the whole payload of a client's queued message
+#[utoipa::path(
+    tag = "Queues",
+    params(PayloadQuery),
+    responses(
+        (status = 200, description = "The payload.", body = RawPayload, content_type = "application/octet-stream"),
+        (status = 404, description = "The queue no longer has the message.")
+    )
+)]
+#[get("/api/v1/mqtt/clients/{clientId}/queue/payload")]
+async fn download_client_payload(
+    admin: Data<Admin>,
+    id: Path<String>,
+    query: Params<PayloadQuery>,
+) -> Result<HttpResponse, ApiError> {
+    let owner = QueueOwner::Client(id.into_inner().into());
+    Ok(RawPayload(admin.queued_payload(&owner, query.payload_id).await?).download())
 }
 
 /// Count a client's queued messages
@@ -141,6 +173,25 @@ async fn peek_shared_queue(
     query: PeekQuery,
 ) -> Answer<Page<MessageView>> {
     peek(&request, &admin, QueueOwner::Group(group(&id)?), query).await
+}
+
+/// Download the whole payload of a shared subscription's queued message
+#[utoipa::path(
+    tag = "Shared subscriptions",
+    params(PayloadQuery),
+    responses(
+        (status = 200, description = "The payload.", body = RawPayload, content_type = "application/octet-stream"),
+        (status = 404, description = "The queue no longer has the message.")
+    )
+)]
+#[get("/api/v1/mqtt/shared-subscriptions/{id}/queue/payload")]
+async fn download_shared_payload(
+    admin: Data<Admin>,
+    id: Path<String>,
+    query: Params<PayloadQuery>,
+) -> Result<HttpResponse, ApiError> {
+    let owner = QueueOwner::Group(group(&id)?);
+    Ok(RawPayload(admin.queued_payload(&owner, query.payload_id).await?).download())
 }
 
 /// Count a shared subscription's queued messages

@@ -1,15 +1,14 @@
 //! Retained messages, and publishing.
 
-use actix_web::http::header::{ContentDisposition, ContentType};
-use actix_web::web::{Bytes, Data, Json, Path};
+use actix_web::web::{Data, Json, Path};
 use actix_web::{HttpRequest, HttpResponse, delete, get, post};
 use serde::Deserialize;
 use troupemq_mqtt::{topic_filter, topic_name};
-use utoipa::{IntoParams, ToSchema};
+use utoipa::IntoParams;
 
 use super::paging::{After, Counted, Limit, PAYLOAD_BYTES_MAX, Preview, page};
 use super::queues::removed;
-use super::{Answer, module, no_content};
+use super::{Answer, RawPayload, module, no_content};
 use crate::rest::model::{
     MessageResponse, MessageView, Page, PublishRequest, PublishResponse, Removed, Selection,
     TopicLevel,
@@ -59,11 +58,6 @@ struct TreeQuery {
 struct TopicQuery {
     topic: String,
 }
-
-/// The bytes of a payload.
-#[derive(ToSchema)]
-#[schema(value_type = String, format = Binary)]
-struct RawPayload(Bytes);
 
 /// List retained messages
 #[utoipa::path(
@@ -122,11 +116,7 @@ async fn download_retained_payload(
     if !topic_name::is_valid(&query.topic) {
         return Err(ApiError::invalid_query("topic", NOT_A_TOPIC));
     }
-    let payload = RawPayload(admin.retained_message(&query.topic)?.payload.clone());
-    Ok(HttpResponse::Ok()
-        .content_type(ContentType::octet_stream())
-        .insert_header(ContentDisposition::attachment("payload.bin"))
-        .body(payload.0))
+    Ok(RawPayload(admin.retained_message(&query.topic)?.payload.clone()).download())
 }
 
 /// Delete the retained messages that match a filter

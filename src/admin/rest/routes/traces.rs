@@ -24,10 +24,13 @@ pub(super) fn routes() -> Module {
 }
 
 /// List trace recordings
-#[utoipa::path(tag = "Trace recordings", responses((status = 200, description = "Ordered by name.", body = Page<TraceRecording>)))]
+#[utoipa::path(tag = "Trace recordings", responses((status = 200, description = "Ordered by name. A download now would lack the lines of `missingNodes`.", body = Page<TraceRecording>)))]
 #[get("/api/v1/management/trace-recordings")]
 async fn list_traces(admin: Data<Admin>) -> Json<Page<TraceRecording>> {
-    Json(Page::of(admin.traces()))
+    Json(Page {
+        missing_nodes: admin.unreachable_nodes(),
+        ..Page::of(admin.traces())
+    })
 }
 
 /// Create a trace recording

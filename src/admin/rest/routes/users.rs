@@ -316,6 +316,7 @@ async fn accept_certificate(
 ///
 /// To save generated passwords before they take effect, send the request with `dryRun` and then without it. Give both the same header
 /// `TroupeMQ-Password-Seed`, with at least 32 random characters. The passwords are derived from it, so keep it secret and use it for one import.
+/// Without a seed, only the response has the passwords. If it is lost, import the new users again with `replacePasswords`.
 #[utoipa::path(
     tag = "Users",
     params(ImportQuery),

@@ -173,7 +173,7 @@ impl Change {
             }
         }
         if self.secret.is_none() && !has_password {
-            Err("the password is missing".to_owned())
+            Err("the password is missing; a user can do without one only if tokens or client certificates are configured for logins".to_owned())
         } else {
             Ok(())
         }

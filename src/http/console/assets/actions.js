@@ -270,6 +270,20 @@ export function purgeAction(context, { path, owner, spared = "", then }) {
 }
 
 /**
+ * Deletes a session or a channel. Resolves with a sentence that says how many messages it held.
+ * @param {string} path
+ * @param {api.Query} [query]
+ */
+export async function deleteWithMessages(path, query) {
+  const { headers } = await api.request(api.url(path, query), { method: "DELETE" });
+  const stored = format.count(Number(headers.get("TroupeMQ-Removed")), "message");
+  const inMemory = Number(headers.get("TroupeMQ-Removed-In-Memory"));
+  return inMemory > 0
+    ? ` It held ${stored} on disk and about ${format.number(inMemory)} in memory.`
+    : ` It held ${stored}.`;
+}
+
+/**
  * One page of a queue's messages.
  * @param {Context} context
  * @param {{page: string, path: string, owner: string, spared?: string, length: number, list: Page<Message> | null, ifEmpty: string, then: () => unknown}} queue
@@ -314,7 +328,12 @@ function messageTable(messages, ifEmpty, path, total) {
       ["Expires", (message) => time(message.expiresAt)],
     ],
     ifEmpty,
-    { name: "queue", path, total },
+    {
+      name: "queue",
+      path,
+      total,
+      payloadUrl: ({ payloadId }) => api.url(`${path}/payload`, { payloadId }),
+    },
   );
 }
 

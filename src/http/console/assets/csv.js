@@ -60,20 +60,41 @@ export function saveCsv(name, lines) {
 }
 
 /**
+ * Downloads a payload of which a list has given only the beginning. Resolves with `null` if the message is gone.
+ * @param {Payload} message
+ * @param {Export["payloadUrl"]} payloadUrl
+ */
+async function loadPayload(message, payloadUrl) {
+  const response =
+    payloadUrl && (await api.request(payloadUrl(message), {}).catch(api.nullIfMissing));
+  return response ? new Uint8Array(await response.arrayBuffer()) : null;
+}
+
+/**
+ * `null` unless the bytes are UTF-8.
+ * @param {Uint8Array} data
+ */
+function decode(data) {
+  try {
+    return new TextDecoder("utf-8", { fatal: true, ignoreBOM: true }).decode(data);
+  } catch {
+    return null;
+  }
+}
+
+/**
  * The cells of a payload and of its encoding. A payload that a cell cannot hold unchanged is written in hexadecimal.
  * @param {Payload} message
  * @param {Export["payloadUrl"]} payloadUrl
  * @returns {Promise<[cells: Line, isCut: boolean]>}
  */
 async function payloadCells(message, payloadUrl) {
-  const { payload, payloadEncoding, payloadBytes } = message;
-  const data = format.payloadData(message);
-  if (data.length < payloadBytes) {
-    if (!payloadUrl) return [[format.hex(data, ""), `hex, first ${data.length} bytes`], true];
-    const whole = await (await api.request(payloadUrl(message), {})).arrayBuffer();
-    return [[format.hex(new Uint8Array(whole), ""), "hex"], false];
-  }
-  const isText = payloadEncoding === "utf8";
+  const listed = format.payloadData(message);
+  const data =
+    listed.length < message.payloadBytes ? await loadPayload(message, payloadUrl) : listed;
+  if (!data) return [[format.hex(listed, ""), `hex, first ${listed.length} bytes`], true];
+  const payload = decode(data);
+  const isText = payload !== null;
   if (isText && defused(payload) === payload) return [[payload, "text"], false];
   // A negative number is no formula.
   if (isText && /^-[\d.]+$/.test(payload) && String(Number(payload)) === payload)
@@ -104,7 +125,10 @@ export async function exportList(file, shown, titles, lineOf, hasPayloads) {
       const [cells, isCut] = hasPayloads
         ? await payloadCells(/** @type {Payload} */ (row), payloadUrl)
         : [[], false];
-      if (isCut) gaps.add(" Payloads above 1 MiB are cut, and the last column says so.");
+      if (isCut)
+        gaps.add(
+          " Some large messages left during the export. The last column says which are cut.",
+        );
       lines.push([...lineOf(row), ...cells]);
     }
     parts.push(encode(lines));

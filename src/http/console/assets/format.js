@@ -136,13 +136,20 @@ export function payloadData({ payload, payloadEncoding }) {
 }
 
 const HEX_DIGITS = Array.from({ length: 256 }, (_, byte) => byte.toString(16).padStart(2, "0"));
+/** An array with a string for each byte of a large payload would exhaust the page's memory. */
+const HEX_PART_BYTES = 65_536;
 
 /**
  * @param {Uint8Array} data
  * @param {string} separator
  */
 export function hex(data, separator) {
-  return Array.from(data, (byte) => HEX_DIGITS[byte]).join(separator);
+  const parts = [];
+  for (let at = 0; at < data.length; at += HEX_PART_BYTES) {
+    const part = data.subarray(at, at + HEX_PART_BYTES);
+    parts.push(Array.from(part, (byte) => HEX_DIGITS[byte]).join(separator));
+  }
+  return parts.join(separator);
 }
 
 /**

@@ -77,7 +77,8 @@
 /** @typedef {{payload: string, payloadEncoding: "utf8" | "base64", payloadBytes: number}} Payload */
 /**
  * @typedef {Payload & {topic: string, qos: number, retain: boolean, contentType?: string, responseTopic?: string, correlationData?: string,
- *   userProperties?: {name: string, value: string}[], publisher?: string, receivedAt: string, expiresAt?: string}} Message
+ *   userProperties?: {name: string, value: string}[], publisher?: string, receivedAt: string, expiresAt?: string,
+ *   payloadId?: string}} Message
  */
 /**
  * @typedef {{kind: "DROPPED" | "EXPIRED" | "DEAD", reason: string, count: number, lastAt: string, examples: (Payload &

@@ -7,7 +7,7 @@ use futures_util::future::try_join_all;
 use troupemq_cluster::clock::wall_ms;
 use troupemq_core::replica::ShardId;
 use troupemq_core::replica::channel::{
-    ChannelCommand, ChannelKey, ChannelSummary, Pattern, Traffic,
+    ChannelCommand, ChannelKey, ChannelOutcome, ChannelSummary, Pattern, Traffic,
 };
 use troupemq_server::actor::memory::state::Need;
 
@@ -54,18 +54,18 @@ impl Channels {
             .map(drop)
     }
 
-    /// Deletes a channel with its messages. Subscriptions stay, and the next use creates it again.
-    pub async fn delete(&self, pattern: Pattern, channel: &str) -> Result<()> {
+    /// Deletes a channel with its messages, and returns their number. Subscriptions stay, and the
+    /// next use creates it again.
+    pub async fn delete(&self, pattern: Pattern, channel: &str) -> Result<u64> {
         let key = name::key(pattern, channel)?;
         self.submit_traffic(pattern);
         let identity = self.identity(&key).await?.ok_or(ChannelError::NotFound)?;
-        self.submit_for(
-            self.shard_of(&key)?,
-            &identity,
-            ChannelCommand::Delete { key },
-        )
-        .await
-        .map(drop)
+        let shard = self.shard_of(&key)?;
+        let delete = ChannelCommand::Delete { key };
+        Ok(match self.submit_for(shard, &identity, delete).await? {
+            ChannelOutcome::Purged { messages, .. } => messages,
+            _ => 0,
+        })
     }
 
     pub async fn info(&self, pattern: Pattern, channel: &str) -> Result<ChannelInfo> {

@@ -75,6 +75,8 @@ enum ChannelCommand {
         /// Send all of them to this queue instead
         #[arg(long, value_name = "NAME")]
         to: Option<String>,
+        #[command(flatten)]
+        removal: queue::Removal,
     },
     /// Delete the messages of a queue
     Purge {
@@ -143,9 +145,10 @@ pub(super) fn run(arguments: &ChannelArgs) -> Result<(), Error> {
             )?,
         ),
         ChannelCommand::Delete(channel) => {
-            let held = queue::held(&api, &channel.path("")?, "/channel/messages");
-            api.send(api.request(Method::DELETE, &channel.path("")?))?;
-            let deleted = json!({ "type": channel.kind, "name": channel.name, "deleted": true });
+            let response = api.send(api.request(Method::DELETE, &channel.path("")?))?;
+            let mut deleted =
+                json!({ "type": channel.kind, "name": channel.name, "deleted": true });
+            let held = queue::held(&response, &mut deleted);
             output::print(json, &deleted, || {
                 Ok(format!("deleted channel {}{held}", visible(&channel.name)))
             })
@@ -171,10 +174,19 @@ pub(super) fn run(arguments: &ChannelArgs) -> Result<(), Error> {
                 "no messages",
             )
         }
-        ChannelCommand::Return { channel, to } => {
+        ChannelCommand::Return {
+            channel, removal, ..
+        } if removal.dry_run => {
+            queue::print_count(json, &api.get(&channel.path("/messages/count")?)?)
+        }
+        ChannelCommand::Return {
+            channel,
+            to,
+            removal,
+        } => {
             let answer = api.json(
                 api.request(Method::POST, &channel.path("/return")?)
-                    .query(&[("to", to)])
+                    .query(&[("to", to), ("upTo", &removal.up_to)])
                     .timeout(LONG),
             )?;
             output::print(json, &answer, || {

@@ -181,6 +181,7 @@ pub(super) fn run(arguments: &ClientArgs) -> Result<(), Error> {
             let answer = api
                 .json(request)
                 .map_err(|error| no_session(error, &it.id, None))?;
+            super::users::warn(&answer);
             output::print(json, &answer, || {
                 Ok(visible(&format!("subscribed {} to {}", it.id, it.filter)))
             })
@@ -197,13 +198,8 @@ pub(super) fn run(arguments: &ClientArgs) -> Result<(), Error> {
                 )))
             })
         }
-        ClientCommand::Disconnect(ending) => {
-            end(&api, ending, "/connection", "disconnected", "", json)
-        }
-        ClientCommand::Delete(ending) => {
-            let held = queue::held(&api, &format!("{}/count", queue_of(&ending.id)?), "/count");
-            end(&api, ending, "", "deleted", &held, json)
-        }
+        ClientCommand::Disconnect(ending) => end(&api, ending, "/connection", "disconnected", json),
+        ClientCommand::Delete(ending) => end(&api, ending, "", "deleted", json),
         ClientCommand::Peek { id, peek } => peek
             .run(&api, &queue_of(id)?, json)
             .map_err(|error| no_session(error, id, None)),
@@ -445,16 +441,18 @@ fn end(
     Ending { id, prevent_will }: &Ending,
     part: &str,
     done: &str,
-    held: &str,
     json: bool,
 ) -> Result<(), Error> {
     let request = api.request(
         Method::DELETE,
         &format!("mqtt/clients/{}{part}", segment(id)?),
     );
-    api.send(request.query(&[("preventWillMessage", prevent_will)]))
+    let response = api
+        .send(request.query(&[("preventWillMessage", prevent_will)]))
         .map_err(|error| no_session(error, id, None))?;
-    output::print(json, &json!({ "id": id, done: true }), || {
+    let mut result = json!({ "id": id, done: true });
+    let held = queue::held(&response, &mut result);
+    output::print(json, &result, || {
         Ok(format!("{done} {}{held}", visible(id)))
     })
 }

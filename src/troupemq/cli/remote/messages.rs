@@ -16,6 +16,7 @@ use super::output::{self, visible};
 use crate::cli::write_line;
 use crate::config::stdio;
 use troupemq_admin::rest::model::{MessageView, PayloadEncoding, escape_json};
+use troupemq_admin::service::padding_warning;
 use troupemq_http::console::model::{PAYLOAD_BYTES_MAX, decode_payload, encode_base64};
 
 #[derive(Debug, Args)]
@@ -149,8 +150,15 @@ pub(super) fn publish(arguments: &PubArgs) -> Result<(), Error> {
         .iter()
         .map(|(name, value)| json!({ "name": name, "value": value }))
         .collect();
+    let topic = arguments
+        .topic
+        .as_ref()
+        .or(arguments.topic_operand.as_ref());
+    if let Some(topic) = topic {
+        warn_of_padding("topic", topic);
+    }
     let body = json!({
-        "topic": arguments.topic.as_ref().or(arguments.topic_operand.as_ref()),
+        "topic": topic,
         "payload": payload,
         "payloadEncoding": encoding,
         "qos": arguments.qos,
@@ -169,6 +177,15 @@ pub(super) fn publish(arguments: &PubArgs) -> Result<(), Error> {
         "published"
     };
     output::print(arguments.json, &answer, || Ok(text.to_owned()))
+}
+
+fn warn_of_padding(kind: &str, text: &str) {
+    if let Some(warning) = padding_warning(kind, text) {
+        write_line(
+            &mut io::stderr(),
+            format_args!("troupemq: warning: {warning}"),
+        );
+    }
 }
 
 fn payload(arguments: &PubArgs) -> Result<Vec<u8>, Error> {
@@ -208,6 +225,9 @@ pub(super) fn subscribe(arguments: &SubArgs) -> Result<(), Error> {
         .chain(&arguments.topic)
         .map(|filter| ("topic", filter))
         .collect();
+    for (_, filter) in &filters {
+        warn_of_padding("topic filter", filter);
+    }
     let mut request = api
         .request(Method::GET, "mqtt/subscribe")
         .query(&filters)

@@ -2,12 +2,13 @@
 
 use clap::Args;
 use reqwest::Method;
+use reqwest::blocking::Response;
 use serde_json::Value;
 
 use super::Error;
 use super::api::{Api, LONG, page_size, parse};
 use super::output::{self, time};
-use troupemq_admin::rest::model::{MessageView, Removed, Selection};
+use troupemq_admin::rest::model::{Deleted, MessageView, Removed, Selection};
 
 // No doc comment: clap would use it as the description of the command.
 #[derive(Debug, Args)]
@@ -77,13 +78,24 @@ pub(super) fn print_count(json: bool, answer: &Value) -> Result<(), Error> {
     })
 }
 
-/// Reads the number of messages at `pointer` just before their owner is deleted, because that
-/// request has no answer. Returns the end of a sentence, which is empty if none are known.
-pub(super) fn held(api: &Api, path: &str, pointer: &str) -> String {
-    let answer = api.get(path).unwrap_or_default();
-    match answer.pointer(pointer).map(parse::<usize>) {
-        Some(Ok(count @ 1..)) => format!(", which held {}", messages(count)),
-        _ => String::new(),
+/// Completes the result of a request that has deleted a session or a channel. Returns the end of a
+/// sentence, which is empty if no messages are known. A node of release 0.6.0 gives no numbers.
+pub(super) fn held(response: &Response, result: &mut Value) -> String {
+    let mut read = |header: &str, field: &str| {
+        let text = response.headers().get(header)?.to_str().ok()?;
+        let count: usize = text.parse().ok()?;
+        result[field] = count.into();
+        (count > 0).then_some(count)
+    };
+    let stored = read(Deleted::STORED_HEADER, "removed");
+    let in_memory = read(Deleted::IN_MEMORY_HEADER, "removedInMemory");
+    match (stored, in_memory) {
+        (None, None) => String::new(),
+        (Some(stored), None) => format!(", which held {}", messages(stored)),
+        (stored, Some(in_memory)) => format!(
+            ", which held {} on disk and about {in_memory} in memory",
+            messages(stored.unwrap_or(0))
+        ),
     }
 }
 

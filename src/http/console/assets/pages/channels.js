@@ -1,6 +1,6 @@
 // KubeMQ channels, and the messages of one.
 
-import { loadQueue, purgeAction } from "../actions.js";
+import { deleteWithMessages, loadQueue, purgeAction } from "../actions.js";
 import * as api from "../api.js";
 import { action } from "../confirm.js";
 import { h } from "../dom.js";
@@ -43,12 +43,8 @@ export default function channels(context) {
           {},
           `It holds ${format.count(channel.messages, "message")} now. They are deleted with its counts, and so are any that arrive meanwhile. This cannot be undone.`,
         ),
-      run: async () => {
-        const path = api.path`kubemq/channels/${type}/${name}`;
-        const { channel } = await api.get(path);
-        await api.send("DELETE", path);
-        return `Deleted ${name}. It held ${format.count(channel.messages, "message")}.`;
-      },
+      run: async () =>
+        `Deleted ${name}.${await deleteWithMessages(api.path`kubemq/channels/${type}/${name}`)}`,
       then,
     });
   const held =
@@ -151,7 +147,11 @@ function one(context, type, name) {
       context.query.has("cursor")
         ? "The channel holds no further messages."
         : "The channel holds no messages.",
-      { name: "messages", path },
+      {
+        name: "messages",
+        path,
+        payloadUrl: ({ sequence }) => api.url(`${path}/payload`, { sequence }),
+      },
     );
   const load = () => loadQueue(context, path);
   const region = live(context, load, (/** @type {Page<ChannelMessage> | null} */ list) =>

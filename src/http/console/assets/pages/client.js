@@ -2,6 +2,7 @@
 
 import {
   banAction,
+  deleteWithMessages,
   loadQueue,
   queueCard,
   revokeAction,
@@ -97,9 +98,8 @@ export default function client(context) {
         will(),
       ],
       run: async ({ prevent }) => {
-        const { count } = await api.get(`${path}/queue/count`);
-        await api.send("DELETE", path, { query: { preventWillMessage: Boolean(prevent) } });
-        return `Deleted the session of ${id}. It held ${format.count(count, "message")}.`;
+        const held = await deleteWithMessages(path, { preventWillMessage: Boolean(prevent) });
+        return `Deleted the session of ${id}.${held}`;
       },
       then,
     });
@@ -130,7 +130,7 @@ export default function client(context) {
       run: ({ topicFilter, qos }) =>
         api
           .send("POST", `${path}/subscriptions`, { body: { topicFilter, qos: Number(qos) } })
-          .then(() => `Subscribed to ${topicFilter}.`),
+          .then((answer) => `Subscribed to ${topicFilter}.${format.warnings(answer)}`),
       then,
     });
   const unsubscribe = (/** @type {Subscription} */ { topicFilter }) =>

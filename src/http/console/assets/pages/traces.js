@@ -65,7 +65,12 @@ export default function traces(context) {
     context,
     () => api.get("management/trace-recordings"),
     (/** @type {List<Trace>} */ { items, missingNodes }) => [
-      missing(missingNodes),
+      missingNodes &&
+        items.length > 0 &&
+        notice(
+          "warn",
+          `No answer from ${missingNodes.join(", ")}. A download lacks the packets that were recorded there.`,
+        ),
       card(
         "Recordings",
         table(

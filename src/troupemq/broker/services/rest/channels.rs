@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
+
 use crate::kubemq::patterns::channels::{
     ChannelError, ChannelInfo, Channels, Content, ErrorKind, Pattern,
 };
@@ -67,12 +69,14 @@ impl ChannelAdmin for KubeMq {
         })
     }
 
-    fn delete<'a>(&'a self, kind: ChannelType, name: &'a str) -> Pending<'a, ()> {
+    fn delete<'a>(&'a self, kind: ChannelType, name: &'a str) -> Pending<'a, usize> {
         Box::pin(async move {
-            self.0
+            let removed = self
+                .0
                 .delete(pattern(kind), name)
                 .await
-                .map_err(failed(name))
+                .map_err(failed(name))?;
+            Ok(usize::try_from(removed).unwrap_or(usize::MAX))
         })
     }
 
@@ -129,6 +133,31 @@ impl ChannelAdmin for KubeMq {
                 )
             });
             Ok(views.collect())
+        })
+    }
+
+    fn payload<'a>(
+        &'a self,
+        kind: ChannelType,
+        name: &'a str,
+        sequence: u64,
+    ) -> Pending<'a, Option<Bytes>> {
+        Box::pin(async move {
+            self.show(kind, name).await?;
+            let first = if kind == ChannelType::EventsStore {
+                let store = self.0.store();
+                let read = store.read(name, Start::Sequence(sequence), 1).await;
+                let event = read.map_err(failed(name))?.pop();
+                event.map(|event| (event.sequence, event.content.body.clone()))
+            } else {
+                let queues = self.0.queues();
+                let read = queues
+                    .peek_from(name, sequence, (1, PEEK_BYTES_MAX), Duration::ZERO)
+                    .await;
+                let queued = read.map_err(failed(name))?.pop();
+                queued.map(|queued| (queued.sequence, queued.content.body.clone()))
+            };
+            Ok(first.and_then(|(found, body)| (found == sequence).then_some(body)))
         })
     }
 
