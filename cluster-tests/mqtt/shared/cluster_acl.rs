@@ -7,7 +7,9 @@ use troupemq_mqtt::{QoS, ReasonCode};
 
 use crate::harness::client::{Client, Options, user_property};
 use crate::harness::config::Config;
+use crate::harness::kit::DROPPED;
 use crate::harness::node::Node;
+use crate::harness::numbered::send;
 use crate::harness::permit::{Weight, acquire};
 use crate::harness::trio::{Trio, wait_balanced};
 use crate::harness::{SOON, wait};
@@ -165,6 +167,73 @@ async fn messages_for_an_offline_member_take_at_most_half_of_the_queue() {
             assert_eq!(reader.text().await, number.to_string(), "{strategy}");
         }
     }
+}
+
+const SECRETS: usize = 1_600;
+
+/// Leaves more messages for an offline member than the dispatcher keeps in memory. Returns a member
+/// that may not read them, and their publisher.
+async fn leave_secrets(node: &Node, offline: &Options) -> (Client, Client) {
+    let qos = QoS::AtLeastOnce;
+    let reader = subscribed(node.mqtt(), offline, GROUP, qos).await;
+    reader.disconnect().await;
+    let options = Options::v5("worker").username("worker");
+    let mut worker = subscribed(node.mqtt(), &options, GROUP, qos).await;
+    let mut publisher = Client::connect(node.mqtt(), &Options::v3("publisher")).await;
+    for first in (0..SECRETS).step_by(200) {
+        send(&mut publisher, "jobs/secret", first..first + 200, None).await;
+        publisher.publish("jobs/1", b"open", qos).await;
+        assert_eq!(worker.text().await, "open");
+    }
+    worker.ping().await;
+    (worker, publisher)
+}
+
+#[tokio::test]
+async fn an_unlimited_queue_keeps_all_messages_for_an_offline_member_and_serves_the_others() {
+    let _permit = acquire(Weight::Node);
+    let keyed = "<shared-subscriptions><strategy>hash_topic</strategy></shared-subscriptions>";
+    for mqtt in ["", keyed] {
+        let folder = tempfile::tempdir().unwrap();
+        let node = Node::ready(Config {
+            mqtt: mqtt.to_owned(),
+            more: access(&folder.path().join("acl")),
+            ..Config::default()
+        });
+        let offline = Options::v5("reader").persistent();
+        let (mut worker, mut publisher) = leave_secrets(&node, &offline).await;
+        // A new member that may not read them gets the next message.
+        worker.unsubscribe(GROUP).await;
+        let options = Options::v5("successor").username("worker");
+        let mut successor = subscribed(node.mqtt(), &options, GROUP, QoS::AtLeastOnce).await;
+        publisher.publish("jobs/1", b"next", QoS::AtLeastOnce).await;
+        assert_eq!(successor.text().await, "next");
+        successor.ping().await;
+
+        let mut reader = Client::connect(node.mqtt(), &offline).await;
+        send(&mut publisher, "jobs/secret", SECRETS..SECRETS + 100, None).await;
+        for number in 0..SECRETS + 100 {
+            assert_eq!(reader.text().await.parse(), Ok(number), "{mqtt}");
+        }
+        reader.nothing().await;
+        assert_eq!(node.metric(DROPPED), 0.0);
+    }
+}
+
+#[tokio::test]
+async fn messages_for_an_offline_member_are_dropped_when_its_session_ends() {
+    let _permit = acquire(Weight::Node);
+    let folder = tempfile::tempdir().unwrap();
+    let node = Node::ready(Config {
+        more: access(&folder.path().join("acl")),
+        ..Config::default()
+    });
+    let offline = Options::v5("reader").persistent();
+    let _clients = leave_secrets(&node, &offline).await;
+    let _clean = Client::connect(node.mqtt(), &Options::v5("reader").clean_start(true)).await;
+    wait::until("all messages are dropped", 2 * SOON, || {
+        (node.metric(DROPPED) == SECRETS as f64).then_some(())
+    });
 }
 
 #[tokio::test]

@@ -185,6 +185,11 @@ impl Dispatcher {
         }
     }
 
+    /// Adds an entry up to `offered` that was removed with `done`, but is still in the queue.
+    pub fn offer_again(&mut self, seq: u64, bytes: usize) {
+        self.wait(seq, bytes);
+    }
+
     fn wait(&mut self, seq: u64, bytes: usize) {
         if self.unread.remove(&seq) {
             return; // it waits once it is offered

@@ -152,6 +152,14 @@ fn a_skipped_entry_waits_for_its_member_and_does_not_stop_later_entries() {
 }
 
 #[test]
+fn an_entry_that_is_offered_again_goes_before_later_ones() {
+    let mut dispatcher = group(&[(1, 10)], 3);
+    dispatcher.done(1);
+    dispatcher.offer_again(1, 0);
+    assert_eq!(dispatch(&mut dispatcher), [(1, 1), (2, 1), (3, 1)]);
+}
+
+#[test]
 fn nothing_behind_the_number_given_is_handed_out() {
     let mut dispatcher = group(&[(1, 10)], 6);
     assert_eq!(dispatcher.dispatch(0), []);

@@ -31,6 +31,7 @@ impl SharedSubscription {
         let has_skipped = self.dispatcher.skip_nodes(is_unresponsive);
         let chosen = self.choose_members(through);
         self.hand_over(chosen, false, ctx);
+        self.scan_parked(ctx);
         if has_skipped {
             self.retry_after(RETRY, ctx);
         }

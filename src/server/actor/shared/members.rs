@@ -114,12 +114,14 @@ impl SharedSubscription {
                 return false;
             };
             self.windows.remove(&key);
+            self.parked.end_scan(Some(key));
             self.unsubscribed.insert(key, former);
             return true;
         };
         if !self.members.contains_key(&key) {
             self.unsubscribed.remove(&key);
             self.windows.insert(key, window(&self.node, &member));
+            self.parked.begin_scan(Some(key));
         }
         let subscription = (member.options, member.identifier);
         self.members

@@ -42,6 +42,7 @@
 //!
 //! | File | Case |
 //! | --- | --- |
+//! | `parked.rs` | Many entries wait that only offline members may read. |
 //! | `held.rs` | A member keeps its entries for long. |
 //! | `blocked.rs` | A member cannot send, because its other subscriptions fill its connection's window. |
 //! | `returning.rs` | A message crashes each member that gets it. |
@@ -61,6 +62,7 @@ mod in_flight;
 mod keyed;
 mod members;
 mod offered;
+mod parked;
 mod prefetch;
 mod purge;
 pub(crate) mod queries;
@@ -97,6 +99,7 @@ use blocked::SendCheck;
 use keyed::Keyed;
 use members::Windows;
 use offered::Offered;
+use parked::Parked;
 use purge::Purges;
 pub use purge::purge;
 use read_ahead::AheadLimit;
@@ -178,6 +181,7 @@ pub(crate) struct SharedSubscription {
     ahead_max: AheadLimit,
     /// Entries that were offered and are not finished.
     entries: Offered,
+    parked: Parked,
     /// Entries that members finished before this dispatcher read them. They may still be queued.
     finished_unread: BTreeSet<u64>,
     recovery: Recovery,
@@ -263,6 +267,7 @@ impl SharedSubscription {
             keyed,
             ahead_max: AheadLimit::DEFAULT,
             entries: Offered::default(),
+            parked: Parked::default(),
             finished_unread: BTreeSet::new(),
             recovery: Recovery::new(is_new_leader),
             fetched: Fetched::default(),
@@ -397,6 +402,7 @@ impl SharedSubscription {
         };
         self.prefetch.forget_holders();
         self.entries = Offered::default();
+        self.parked.clear();
         self.finished_unread.clear();
         self.members.clear();
         self.seen_members = SeenMembers::default();
@@ -415,6 +421,7 @@ impl Actor for SharedSubscription {
         watch_inbox(ctx);
         ctx.run_interval(RESEND, |actor, ctx| {
             actor.hand_over_again();
+            actor.review_parked();
             actor.advance(ctx);
         });
     }

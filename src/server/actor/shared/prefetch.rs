@@ -53,7 +53,8 @@ impl SharedSubscription {
         if self.prefetch.has_unused_reservation(view, &self.dispatcher) {
             self.release_if_stalled(ctx);
         }
-        if view.through > 0 && !self.expiry_scheduled && !self.entries.is_empty() {
+        let has_entries = !(self.entries.is_empty() && self.parked.is_empty());
+        if view.through > 0 && !self.expiry_scheduled && has_entries {
             self.expire_reserved(view.through, ctx);
         }
         self.prefetch.through(view)

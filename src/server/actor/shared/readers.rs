@@ -35,16 +35,16 @@ impl SharedSubscription {
         } else {
             let entries = &self.entries;
             let members = &self.members;
+            let parked = &self.parked;
             self.dispatcher.dispatch_if(through, |seq, key| {
-                entries
-                    .message(seq)
-                    .zip(members.get(&key))
-                    .is_none_or(|(message, member)| readers.may_read(member, &message))
+                let message = entries.message(seq).filter(|_| members.contains_key(&key));
+                message.is_none_or(|it| parked.may_take(members, &mut readers, key, (seq, &it)))
             })
         };
-        let has_skipped = self.dispatcher.skipped().len() > skipped_before;
-        let unreadable = self.unreadable(&mut readers);
-        if has_skipped || !unreadable.is_empty() {
+        let skipped = self.dispatcher.skipped().len();
+        let unreadable = self.limit_skipped(&mut readers);
+        let has_parked = self.dispatcher.skipped().len() < skipped;
+        if skipped > skipped_before || has_parked || !unreadable.is_empty() {
             // No member acknowledges these entries, so nothing else starts the next read and
             // reservation.
             self.schedule_turn();
@@ -68,40 +68,44 @@ impl SharedSubscription {
         missing.into_iter().for_each(|seq| self.forget(seq));
     }
 
-    /// The skipped entries to drop: those that no member may read, and the oldest of those that
-    /// only offline members may read. The latter get half of each limit, so that they never stop
-    /// the group.
-    fn unreadable(&self, readers: &mut Readers<'_>) -> Vec<u64> {
+    /// Limits the skipped entries that wait for an offline member to half of each limit, so that
+    /// they never stop the group. An unlimited queue parks the newest, and any other drops the
+    /// oldest. Returns the entries to drop, which include those that no member may read.
+    fn limit_skipped(&mut self, readers: &mut Readers<'_>) -> Vec<u64> {
         // A routing table that lags may lack the member that can read an entry.
         if self.dispatcher.skipped().len() == 0 || !self.node.knows_subscriptions() {
             return Vec::new();
         }
         let all = self.node.routing.members(&self.group);
+        let is_unlimited = self.node.read(self.shard, State::has_unlimited_queues) != Some(false);
         let count_max = (self.node.settings.queue.max_queue_size as usize).min(SKIPPED_MAX) / 2;
         let bytes_max = self.offered_bytes_max() / 2;
+        let mut skipped = Vec::from_iter(self.dispatcher.skipped());
+        if !is_unlimited {
+            skipped.reverse();
+        }
         let mut kept = 0;
         let mut kept_bytes = 0;
         let mut unreadable = Vec::new();
-        for (seq, bytes) in self.dispatcher.skipped().rev() {
+        for (seq, bytes) in skipped {
             let Some(message) = self.entries.message(seq) else {
                 continue;
             };
-            if self
-                .members
-                .values()
-                .any(|member| readers.may_read(member, &message))
-            {
+            if (self.parked).is_released(&self.members, readers, (seq, &message)) {
                 continue;
             }
-            let fits = kept < count_max && kept_bytes + bytes <= bytes_max;
-            if fits && all.iter().any(|member| readers.may_read(member, &message)) {
+            let has_reader = all.iter().any(|member| readers.may_read(member, &message));
+            if has_reader && kept < count_max && kept_bytes + bytes <= bytes_max {
                 kept += 1;
                 kept_bytes += bytes;
-            } else {
+            } else if !(has_reader && is_unlimited) {
                 unreadable.push(seq);
+            } else if seq <= self.dispatcher.offered() {
+                // A keyed group offers returned entries before the read has reached them.
+                self.park(seq);
             }
         }
-        unreadable.reverse();
+        unreadable.sort_unstable();
         unreadable
     }
 }

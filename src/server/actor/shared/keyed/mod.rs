@@ -173,10 +173,9 @@ impl SharedSubscription {
             // An entry that is unloaded now is checked again before it is sent.
             let message = readers.as_ref().and_then(|_| self.entries.message(seq));
             let mut may_read = |id: &MemberKey| match (readers.as_mut(), &message) {
-                (Some(readers), Some(message)) => self
-                    .members
-                    .get(id)
-                    .is_some_and(|member| readers.may_read(member, message)),
+                (Some(readers), Some(message)) => {
+                    (self.parked).may_take(&self.members, readers, *id, (seq, message))
+                }
                 _ => true,
             };
             let kept = keyed
