@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use bytestring::ByteString;
 
-use crate::mqtt::{Message, QoS};
+use crate::mqtt::{Message, QoS, SubscriptionIds};
 use crate::replica::ExpiryBatch;
 use crate::replica::backup::{
     BacklogEntry, Counts, CursorItem, Cut, DeliveryOptions, EntryItem, Exporter, Held, Item,
     Replay, Restore, Shared, Step,
 };
 use crate::replica::broadcast::split;
-use crate::replica::command::{Command, ConnectCommand, QueueStep};
+use crate::replica::command::{Command, ConnectCommand, QueueStep, Target};
 use crate::replica::event::Event;
 use crate::replica::large_payload;
 use crate::replica::message::with_payload;
@@ -20,7 +20,8 @@ use crate::replica::records::{QueueOwner, decode, encode};
 use crate::replica::repair::Source;
 use crate::replica::state::State;
 use crate::replica::testing::{
-    Bench, Disk, connect, disconnect, expiring, message, on, outbox_of, subscription, to_session,
+    Bench, Disk, connect, disconnect, expiring, group, message, on, outbox_of, subscription,
+    to_session,
 };
 use crate::signal::removal::RemovalReason;
 
@@ -281,6 +282,43 @@ fn a_thousand_broadcasts_to_five_thousand_sessions_take_less_than_five_mib() {
     assert_eq!(disk.reads(), (0, 0), "a connect reads no message");
     assert_eq!(bench.state.read_queue("d7", 0, 99).found.len(), 10);
     assert_eq!(peek(&bench.state, "d7").len(), 21);
+}
+
+#[test]
+fn a_message_of_a_shared_subscription_follows_the_unread_entries() {
+    let disk = Disk::default();
+    let mut bench = fleet(&disk, 8);
+    (0..5).for_each(|_| broadcast(&mut bench, message("t"), 8));
+    return_of(&mut bench, 0, 1);
+    assert_eq!(bench.state.unread_before("d0", u64::MAX), 3);
+    let mut member = subscription("job", QoS::ExactlyOnce);
+    member.filter.share = Some("g".into());
+    bench.run(Command::Subscribe {
+        client: "d0".into(),
+        connection: on(1, 1, 1),
+        subscriptions: vec![member],
+    });
+    let target = Target::Member {
+        client: "d0".into(),
+        group: group("g", "job"),
+        retain: false,
+        subscription_ids: SubscriptionIds::new(),
+    };
+    bench.run(Command::Enqueue {
+        message: message("job"),
+        targets: vec![target].into(),
+    });
+    disk.write(&mut bench.state);
+    let client = ByteString::from("d0");
+    for state in [&bench.state, &disk.load(0)] {
+        let entries = peek(state, &client);
+        let topics = entries
+            .iter()
+            .map(|it| &*it.message.as_ref().unwrap().topic);
+        assert_eq!(Vec::from_iter(topics), ["t", "t", "t", "t", "t", "job"]);
+        let assigned = state.unsent_assigned(&client, 0).map(|(seq, _)| seq);
+        assert_eq!(Vec::from_iter(assigned), [entries[5].seq]);
+    }
 }
 
 #[test]

@@ -141,11 +141,7 @@ impl State {
         retain: bool,
         subscription_ids: &SubscriptionIds,
     ) {
-        let Some(session) = self
-            .sessions
-            .get(client)
-            .filter(|session| session.takes_assigned(group))
-        else {
+        if !(self.sessions.get(client)).is_some_and(|session| session.takes_assigned(group)) {
             return self.append_outbox(
                 scope,
                 OutboxEvent::Returned {
@@ -153,20 +149,24 @@ impl State {
                     message: message.clone(),
                 },
             );
-        };
+        }
         if message.is_expired(scope.now_ms) {
             let receiver = Receiver::SharedSubscription(group.full());
             return self.report_expired(scope, message.clone(), QoS::ExactlyOnce, receiver);
         }
-        let seq = session.queue_head.next_seq;
+        // The entry needs its `seq` now, so the unread entries get theirs first. `takes_assigned`
+        // has bounded their number.
+        self.link_unread(client, usize::MAX);
+        let Some(seq) = self.sessions.get(client).map(|it| it.queue_head.next_seq) else {
+            return;
+        };
         let entry = QueueEntry {
             qos: QoS::ExactlyOnce,
             retain,
             subscription_ids: subscription_ids.clone(),
             ..QueueEntry::for_group(message)
         };
-        // The dispatcher's window bounds these, and `takes_assigned` has checked the count. The
-        // entry needs its `seq` now, so it passes what the session has unread in backlogs.
+        // The dispatcher's window bounds these, and `takes_assigned` has checked the count.
         self.push_for_session(scope, client, message, entry, Bounds::NONE);
         if self
             .sessions
