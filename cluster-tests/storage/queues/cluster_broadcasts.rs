@@ -1,11 +1,13 @@
 //! With default settings, a broadcast to offline sessions is stored once.
 
+use troupemq_mqtt::QoS::AtLeastOnce;
+
 use super::{counted_bytes, default_trio};
 use crate::admin::backup::api as backup;
-use crate::harness::client::Options;
+use crate::harness::client::{Client, Options, publish};
 use crate::harness::kit::DROPPED;
 use crate::harness::large::{self, LONG};
-use crate::harness::numbered::{device_id, drain, leave, leave_devices, send};
+use crate::harness::numbered::{device_id, drain, leave, leave_devices, send, session};
 use crate::harness::permit::Weight;
 use crate::harness::records::{self, Records};
 use crate::harness::trio::Trio;
@@ -122,6 +124,29 @@ async fn broadcasts_write_no_session_record_after_the_first_and_all_arrive() {
 #[tokio::test]
 async fn small_nodes_refuse_no_broadcast_for_dead_sessions() {
     refuses_none(Weight::Cluster, 100, 1_200).await;
+}
+
+#[tokio::test]
+async fn the_will_of_a_connection_that_is_taken_over_follows_its_broadcasts() {
+    // A node has about ten of these in flight.
+    const BROADCASTS: usize = 200;
+    let fleet = Fleet::leave(default_trio(Weight::Cluster), 200).await;
+    let mut watcher = Client::subscribed(fleet.trio.mqtt(2), &session("watcher"), &[TOPIC]).await;
+    for new_node in [0, 1] {
+        let options = Options::v3(&format!("backend-{new_node}"));
+        let with_will = options.clone().will(TOPIC, "gone", 0);
+        let mut old = Client::connect(fleet.trio.mqtt(0), &with_will).await;
+        for number in 0..BROADCASTS {
+            let packet = publish(TOPIC, number.to_string().as_bytes(), AtLeastOnce);
+            old.start_publish(packet).await.unwrap();
+        }
+        old.ping().await;
+        let _new = Client::connect(fleet.trio.mqtt(new_node), &options).await;
+        for number in 0..BROADCASTS {
+            assert_eq!(watcher.text().await, number.to_string(), "node {new_node}");
+        }
+        assert_eq!(watcher.text().await, "gone");
+    }
 }
 
 async fn refuses_none(weight: Weight, sessions: usize, broadcasts: usize) {

@@ -125,6 +125,11 @@ pub enum PeerMessage {
         is_error: bool,
         body: Bytes,
     },
+    /// `Settled` will be late, because a broadcast of the old connection is still being stored.
+    /// Since `since::BROADCAST_PARTS`.
+    Settling {
+        ticket: u64,
+    },
 }
 
 /// The place of a `Numbered` message in its stream.
@@ -202,6 +207,7 @@ impl PeerMessage {
             | Self::DispatchDone { .. }
             | Self::Settle { .. }
             | Self::Settled { .. }
+            | Self::Settling { .. }
             | Self::DispatchRefused { .. }
             | Self::DiskAllowance { .. }
             | Self::Received { .. }
@@ -224,6 +230,7 @@ impl PeerMessage {
             | Self::DispatchDone { .. }
             | Self::Settle { .. }
             | Self::Settled { .. }
+            | Self::Settling { .. }
             | Self::DispatchRefused { .. }
             | Self::DiskAllowance { .. }
             | Self::Received { .. }

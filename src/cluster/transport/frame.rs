@@ -288,6 +288,12 @@ mod tests {
     }
 
     #[test]
+    fn the_notice_of_a_late_takeover_flush_keeps_its_bytes() {
+        let settling = Outbound::Message(PeerMessage::Settling { ticket: 7 });
+        assert!(frame(&settling).unwrap().ends_with(&[17, 7]));
+    }
+
+    #[test]
     fn the_sessions_of_a_message_precede_it() {
         let settled = Outbound::Message(PeerMessage::Settled { ticket: 7 });
         let alone = frame(&settled).unwrap();

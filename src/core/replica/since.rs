@@ -48,8 +48,8 @@ pub const UNLIMITED_QUEUES: u16 = 12;
 pub(crate) const UNAWAITED_IDS: u16 = 12;
 /// `Command::DeleteRemoved`: a long queue is deleted in steps.
 pub(crate) const REMOVAL_STEPS: u16 = 12;
-/// `CommandOption::TakePart` and `CommandOption::KeepUpload`.
-pub(crate) const BROADCAST_PARTS: u16 = 12;
+/// `CommandOption::TakePart`, `CommandOption::KeepUpload` and the peer message `Settling`.
+pub const BROADCAST_PARTS: u16 = 12;
 /// Offline sessions with unlimited queues share backlogs (`queues::backlog`).
 pub(crate) const BACKLOGS: u16 = 12;
 /// `Command::ReviewBacklog`: a shared subscription that holds messages waits however its last

@@ -126,3 +126,16 @@ fn the_parts_of_an_upload_stay_together_and_its_withdrawal_cancels_it() {
     assert_matches!(second.try_recv(), Ok(Err(SubmitError::Unavailable)));
     assert_eq!(round_trips(&mut pending), ["<0>"]);
 }
+
+#[test]
+fn a_client_has_a_broadcast_until_its_last_part_is_sent() {
+    let mut pending = Pending::new(1, 100);
+    publish(&mut pending, "a", 3_000, 1);
+    publish(&mut pending, "b", 1, 1);
+    assert!(!pending.has_broadcast(&"b".into(), 0));
+    for expected in ["bA", "A"] {
+        assert!(pending.has_broadcast(&"a".into(), 0));
+        assert_eq!(round_trip(&mut pending, &Outcome::Done), expected);
+    }
+    assert!(!pending.has_broadcast(&"a".into(), 0));
+}

@@ -432,9 +432,18 @@ impl Pending {
             return Some(publisher).filter(is_in_bulk);
         }
         // The Will of a client must not overtake its broadcast.
-        let client = ending_with_will(command).filter(is_in_bulk)?;
-        let is_own = |bulk: &Bulk| bulk.targets > 0 && bulk.publisher.as_ref() == Some(client);
-        self.bulk.iter().any(is_own).then_some(client)
+        let client = ending_with_will(command)?;
+        self.has_broadcast(client, u64::MAX).then_some(client)
+    }
+
+    /// Whether a broadcast that a client has submitted up to this time has unsent parts.
+    pub(super) fn has_broadcast(&self, client: &ByteString, until_ms: u64) -> bool {
+        let is_own = |bulk: &Bulk| {
+            bulk.targets > 0
+                && bulk.publisher.as_ref() == Some(client)
+                && bulk.last.submitted_ms <= until_ms
+        };
+        self.bulk_publishers.contains_key(client) && self.bulk.iter().any(is_own)
     }
 
     fn add(&mut self, unsent: Unsent, body: Bytes, targets: usize) {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 use std::time::Duration;
 
+use bytestring::ByteString;
 use futures_util::future::OptionFuture;
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
@@ -81,6 +82,11 @@ impl Submitter {
     /// Whether a command waits for a large payload or a broadcast. Later commands can overtake it.
     pub fn has_bulk(&self) -> bool {
         self.pending.lock().has_bulk()
+    }
+
+    /// Whether a broadcast that a client has submitted up to this time has unsent parts.
+    pub fn has_broadcast(&self, client: &ByteString, until_ms: u64) -> bool {
+        self.pending.lock().has_broadcast(client, until_ms)
     }
 
     /// When the first and the last such command were submitted. It visits all of them.

@@ -98,7 +98,8 @@ const PENDING_TAKEOVERS_MAX: usize = 10_000;
 #[derive(Debug, Default)]
 pub struct PendingTakeovers {
     next: AtomicU64,
-    waiting: Mutex<HashMap<u64, oneshot::Sender<()>>>,
+    /// Each request's sender, and whether the peer needs more time.
+    waiting: Mutex<HashMap<u64, (oneshot::Sender<()>, bool)>>,
 }
 
 impl PendingTakeovers {
@@ -109,8 +110,21 @@ impl PendingTakeovers {
             return None;
         }
         let ticket = self.next.fetch_add(1, Ordering::Relaxed);
-        waiting.insert(ticket, sender);
+        waiting.insert(ticket, (sender, false));
         Some((ticket, receiver))
+    }
+
+    pub(crate) fn prolong(&self, ticket: u64) {
+        if let Some((_, is_prolonged)) = self.waiting.lock().get_mut(&ticket) {
+            *is_prolonged = true;
+        }
+    }
+
+    pub(crate) fn is_prolonged(&self, ticket: u64) -> bool {
+        let waiting = self.waiting.lock();
+        waiting
+            .get(&ticket)
+            .is_some_and(|(_, is_prolonged)| *is_prolonged)
     }
 
     /// Completes a request, after its response or a timeout.

@@ -44,6 +44,7 @@ pub(super) fn handle(
             client,
             connection,
         } => takeover::for_peer(node, from, ticket, shard, client, connection),
+        PeerMessage::Settling { ticket } => node.pending_takeovers.prolong(ticket),
         PeerMessage::Settled { ticket } => node.pending_takeovers.remove(ticket),
         PeerMessage::Call {
             service,

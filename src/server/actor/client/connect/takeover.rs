@@ -5,6 +5,9 @@
 //! connection to be read and its commands applied before it submits the connect. This happens only
 //! if the client id is already connected, and each flush takes at most `FLUSH_TIMEOUT`.
 //!
+//! The connect would pass the unsent parts of the client's broadcasts, and so would the Will that it
+//! publishes. The flush waits for those too, for up to `BROADCAST_TIMEOUT` more.
+//!
 //! An old node that does not respond cannot notify its client either. Its connection is therefore
 //! reported as lost instead of taken over, even before the node is declared dead.
 
@@ -19,12 +22,14 @@ use tokio::sync::oneshot;
 
 use crate::actor::context::ServerContext;
 use crate::actor::mailbox::messages::HubItem;
+use crate::cluster::clock::monotonic_ms;
 use crate::cluster::{Cluster, PeerMessage, SubmitError};
 use crate::replica::command::TakeOver;
-use crate::replica::{Command, ConnectCommand, ConnectionRef, NodeId, Outcome, ShardId};
+use crate::replica::{Command, ConnectCommand, ConnectionRef, NodeId, Outcome, ShardId, since};
 
 /// How long a CONNECT waits for a flush.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
+const BROADCAST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Interval between checks that the old node and the old connection still exist.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -189,12 +194,13 @@ async fn flush(
     connection: ConnectionRef,
 ) -> Flush {
     if node.is_local(connection.key()) {
-        // A node's commands apply in the order it submits them.
+        // A node's commands apply in the order it sends them.
         let _ = timeout(
             FLUSH_TIMEOUT,
             route_out(node, client, connection.connection),
         )
         .await;
+        broadcasts_sent(cluster, client).await;
         return Flush::Done;
     }
     if cluster.node() == connection.node {
@@ -223,15 +229,14 @@ async fn flush(
     ) {
         // The sender signals by being dropped.
         let answered = async { drop(response.await) };
-        match timeout(
-            FLUSH_TIMEOUT,
-            future::select(
-                pin!(answered),
-                pin!(ended(node, cluster, client, connection)),
-            ),
-        )
-        .await
-        {
+        let answered = pin!(answered);
+        let has_ended = pin!(ended(node, cluster, client, connection));
+        let mut flushed = future::select(answered, has_ended);
+        let mut result = timeout(FLUSH_TIMEOUT, &mut flushed).await;
+        if result.is_err() && node.pending_takeovers.is_prolonged(ticket) {
+            result = timeout(BROADCAST_TIMEOUT, &mut flushed).await;
+        }
+        match result {
             Ok(Either::Left(_)) => Flush::Done,
             Ok(Either::Right((result, _))) => result,
             Err(_) => Flush::Unanswered,
@@ -322,6 +327,13 @@ pub(crate) fn for_peer(
                 route_out(&node, &client, connection.connection),
             )
             .await;
+            if has_broadcast(cluster, &client, u64::MAX)
+                && cluster.cluster_version() >= since::BROADCAST_PARTS
+            {
+                // Without this notice, the peer would take the connection for lost.
+                let _ = cluster.send(from, PeerMessage::Settling { ticket });
+                broadcasts_sent(cluster, &client).await;
+            }
             // The connection has submitted its commands by now. The peer submits the connect after
             // the response, so the connect follows them in the log.
             cluster.flush_client(shard, client, connection).await;
@@ -333,6 +345,22 @@ pub(crate) fn for_peer(
             );
         }
     });
+}
+
+fn has_broadcast(cluster: &Cluster, client: &ByteString, until_ms: u64) -> bool {
+    let mut shards = cluster.local_shards().iter();
+    shards.any(|shard| shard.submitter.has_broadcast(client, until_ms))
+}
+
+/// Waits until this node has sent all parts of the broadcasts that the client has now.
+async fn broadcasts_sent(cluster: &Cluster, client: &ByteString) {
+    let now_ms = monotonic_ms();
+    let sent = async {
+        while has_broadcast(cluster, client, now_ms) {
+            actix_rt::time::sleep(POLL_INTERVAL).await;
+        }
+    };
+    let _ = timeout(BROADCAST_TIMEOUT, sent).await;
 }
 
 /// Like `read_out`, and also waits until the client's messages are routed.
