@@ -41,7 +41,7 @@ pub(crate) const SINGLE_SHARD_LIMITS: u16 = 11;
 pub(crate) const ESCAPED_DROP_DETAILS: u16 = 11;
 
 /// A message of a KubeMQ queue that returns again and again is delayed.
-pub(crate) const RETRY_DELAYS: u16 = 12;
+pub const RETRY_DELAYS: u16 = 12;
 /// `Command::SetUnlimited`: stored queues can be without limits of their own.
 pub const UNLIMITED_QUEUES: u16 = 12;
 /// A cut-off awaits no clean session whose client id the broker has assigned.

@@ -68,7 +68,8 @@ pub(super) async fn submit(
     );
     if let Some(multicast) = multicast {
         // An invalid policy also refuses the copies that do not go to a queue.
-        policy.to_delivery(operations.channels.limits())?;
+        let channels = &operations.channels;
+        policy.to_delivery(channels.limits(), channels.cluster_version())?;
         let mut publisher = operations.client.publisher();
         let copied = Box::pin(multicast.submit(operations, &mut publisher, content, &policy)).await;
         let without_queue = Sent {

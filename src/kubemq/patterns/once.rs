@@ -36,7 +36,7 @@ impl Channels {
                 return Err(ChannelError::QueueFull);
             }
             let watch = self.watch(&key)?;
-            let delivery = Policy::default().to_delivery(limits)?;
+            let delivery = Policy::default().to_delivery(limits, self.cluster_version())?;
             let staged = self.store_message(
                 &key,
                 Some(source),

@@ -89,6 +89,11 @@ impl Channels {
         &self.0.limits
     }
 
+    /// It is 0 while the node starts.
+    pub(crate) fn cluster_version(&self) -> u16 {
+        self.0.node.cluster().map_or(0, Cluster::cluster_version)
+    }
+
     /// Transfers dead letters and requeued messages, and submits statistics. It never returns.
     pub async fn run(self) {
         while self.0.node.cluster().is_none() {

@@ -4,12 +4,13 @@ use std::sync::Arc;
 
 use bytestring::ByteString;
 use troupemq_core::replica::channel::{ChannelMessage, Content, Delivery};
+use troupemq_core::replica::since;
 
 use crate::patterns::channels::{ChannelError, ChannelLimits, Result};
 
-/// The deliveries of a message that names a dead-letter queue, if neither it nor the node has a
-/// limit. It is KubeMQ's default.
-const RECEIVES_BEFORE_DEAD_LETTER: u32 = 1024;
+/// KubeMQ's default limit on deliveries. If neither the message nor the node has one, it applies to
+/// a message that names a dead-letter queue, and in a cluster that cannot yet delay retries.
+const DEFAULT_RECEIVES: u32 = 1024;
 
 /// The sender's rules for a message, with the types of KubeMQ's `QueueMessagePolicy`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -24,7 +25,11 @@ pub struct Policy {
 }
 
 impl Policy {
-    pub(crate) fn to_delivery(&self, limits: &ChannelLimits) -> Result<Delivery> {
+    pub(crate) fn to_delivery(
+        &self,
+        limits: &ChannelLimits,
+        cluster_version: u16,
+    ) -> Result<Delivery> {
         let within = |value: i32, max: u32, error| {
             u32::try_from(value)
                 .ok()
@@ -42,9 +47,11 @@ impl Policy {
             ChannelError::InvalidReceiveCount,
         )?;
         let delay_s = within(self.delay_s, limits.delay_max_s, ChannelError::InvalidDelay)?;
+        let needs_limit =
+            !self.dead_letter_queue.is_empty() || cluster_version < since::RETRY_DELAYS;
         let receives_max = match (receives, limits.receive_count_max) {
             (0, Some(limit)) => limit,
-            (0, None) if !self.dead_letter_queue.is_empty() => RECEIVES_BEFORE_DEAD_LETTER,
+            (0, None) if needs_limit => DEFAULT_RECEIVES,
             _ => receives,
         };
         Ok(Delivery {
@@ -121,7 +128,7 @@ mod tests {
                 ..Policy::default()
             };
             policy
-                .to_delivery(&ChannelLimits::default())
+                .to_delivery(&ChannelLimits::default(), since::RETRY_DELAYS)
                 .map(|delivery| delivery.receives_max)
         };
         assert_eq!(
@@ -133,6 +140,13 @@ mod tests {
             assert_eq!(check(bad, 0, 0), Err(ChannelError::InvalidExpiration));
             assert_eq!(check(0, bad, 0), Err(ChannelError::InvalidDelay));
         }
+    }
+
+    #[test]
+    fn a_cluster_without_retry_delays_keeps_the_default_limit() {
+        let limits = ChannelLimits::default();
+        let delivery = Policy::default().to_delivery(&limits, since::RETRY_DELAYS - 1);
+        assert_eq!(delivery.map(|it| it.receives_max), Ok(1024));
     }
 
     #[test]
@@ -155,7 +169,7 @@ mod tests {
                 dead_letter_queue: dead_letter_queue.into(),
                 ..Policy::default()
             };
-            let delivery = policy.to_delivery(&limits);
+            let delivery = policy.to_delivery(&limits, since::RETRY_DELAYS);
             assert_eq!(delivery.map(|it| it.receives_max), expected, "{policy:?}");
         }
     }

@@ -53,7 +53,7 @@ impl Queues {
     ) -> impl Future<Output = Result<Sent>> + Send + use<> {
         let limits = self.channels.limits();
         let submitted = name::key(Pattern::Queues, channel).and_then(|key| {
-            let delivery = policy.to_delivery(limits)?;
+            let delivery = policy.to_delivery(limits, self.channels.cluster_version())?;
             if !delivery.dead_letter.is_empty() {
                 self.prepare_target(&delivery.dead_letter)?;
             }
