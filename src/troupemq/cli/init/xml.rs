@@ -164,7 +164,7 @@ const LOCAL_API: &str = "
 
 const QUEUES: &str = "
     <mqtt>
-        <!-- A subscriber that returns within this many seconds finds all its messages. -->
+        <!-- A shared subscription without members keeps its messages for this many seconds. -->
         <queued-messages><grace-period>300</grace-period></queued-messages>
     </mqtt>";
 
