@@ -18,6 +18,7 @@ use crate::replica::testing::{
     Bench, Disk, Seeded, connect, disconnect, expiring, filter, on, subscription,
 };
 
+/// `TROUPEMQ_FAULTS_SEED` sets the first one.
 const SEEDS: u64 = 12;
 const STEPS: usize = 300;
 const SESSIONS: u64 = 30;
@@ -373,7 +374,8 @@ impl Model {
 
 #[test]
 fn backlogs_change_nothing_that_a_client_or_an_operator_sees() {
-    for seed in 0..SEEDS {
+    let first: u64 = std::env::var("TROUPEMQ_FAULTS_SEED").map_or(0, |seed| seed.parse().unwrap());
+    for seed in first..first + SEEDS {
         println!("seed {seed}");
         let disk = Disk::default();
         let mut model = Model {
