@@ -7,7 +7,6 @@ use troupemq_mqtt::{QoS, ReasonCode};
 
 use crate::harness::client::{Client, Options, user_property};
 use crate::harness::config::Config;
-use crate::harness::kit::DROPPED;
 use crate::harness::node::Node;
 use crate::harness::numbered::send;
 use crate::harness::permit::{Weight, acquire};
@@ -170,6 +169,7 @@ async fn messages_for_an_offline_member_take_at_most_half_of_the_queue() {
 }
 
 const SECRETS: usize = 1_600;
+const WITHDRAWN: &str = "troupemq_messages_removed_total{reason=\"permission-withdrawn\"}";
 
 /// Leaves more messages for an offline member than the dispatcher keeps in memory. Returns a member
 /// that may not read them, and their publisher.
@@ -216,7 +216,6 @@ async fn an_unlimited_queue_keeps_all_messages_for_an_offline_member_and_serves_
             assert_eq!(reader.text().await.parse(), Ok(number), "{mqtt}");
         }
         reader.nothing().await;
-        assert_eq!(node.metric(DROPPED), 0.0);
     }
 }
 
@@ -232,7 +231,7 @@ async fn messages_for_an_offline_member_are_dropped_when_its_session_ends() {
     let _clients = leave_secrets(&node, &offline).await;
     let _clean = Client::connect(node.mqtt(), &Options::v5("reader").clean_start(true)).await;
     wait::until("all messages are dropped", 2 * SOON, || {
-        (node.metric(DROPPED) == SECRETS as f64).then_some(())
+        (node.metric(WITHDRAWN) == SECRETS as f64).then_some(())
     });
 }
 

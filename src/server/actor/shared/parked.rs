@@ -103,7 +103,8 @@ impl Parked {
         &self,
         members: &AHashMap<MemberKey, Member>,
         readers: &mut Readers<'_>,
-        (seq, message): (u64, &Message),
+        seq: u64,
+        message: &Message,
     ) -> bool {
         let mut members = members.iter();
         members.any(|(key, member)| self.has_passed(*key, seq) && readers.may_read(member, message))
@@ -115,11 +116,12 @@ impl Parked {
         members: &AHashMap<MemberKey, Member>,
         readers: &mut Readers<'_>,
         key: MemberKey,
-        (seq, message): (u64, &Message),
+        seq: u64,
+        message: &Message,
     ) -> bool {
         let member = members.get(&key);
         member.is_some_and(|member| readers.may_read(member, message))
-            && (self.has_passed(key, seq) || self.is_released(members, readers, (seq, message)))
+            && (self.has_passed(key, seq) || self.is_released(members, readers, seq, message))
     }
 }
 
@@ -272,7 +274,7 @@ impl SharedSubscription {
         let all = node.routing.members(&self.group);
         for QueueEntry { seq, message, .. } in parked {
             let stays = message.as_deref().is_some_and(|message| {
-                !(self.parked).is_released(&self.members, &mut readers, (seq, message))
+                !(self.parked).is_released(&self.members, &mut readers, seq, message)
                     && all.iter().any(|member| readers.may_read(member, message))
             });
             if stays {

@@ -38,7 +38,7 @@ impl SharedSubscription {
             let parked = &self.parked;
             self.dispatcher.dispatch_if(through, |seq, key| {
                 let message = entries.message(seq).filter(|_| members.contains_key(&key));
-                message.is_none_or(|it| parked.may_take(members, &mut readers, key, (seq, &it)))
+                message.is_none_or(|it| parked.may_take(members, &mut readers, key, seq, &it))
             })
         };
         let skipped = self.dispatcher.skipped().len();
@@ -91,7 +91,7 @@ impl SharedSubscription {
             let Some(message) = self.entries.message(seq) else {
                 continue;
             };
-            if (self.parked).is_released(&self.members, readers, (seq, &message)) {
+            if (self.parked).is_released(&self.members, readers, seq, &message) {
                 continue;
             }
             let has_reader = all.iter().any(|member| readers.may_read(member, &message));

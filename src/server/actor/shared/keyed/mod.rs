@@ -174,7 +174,7 @@ impl SharedSubscription {
             let message = readers.as_ref().and_then(|_| self.entries.message(seq));
             let mut may_read = |id: &MemberKey| match (readers.as_mut(), &message) {
                 (Some(readers), Some(message)) => {
-                    (self.parked).may_take(&self.members, readers, *id, (seq, message))
+                    (self.parked).may_take(&self.members, readers, *id, seq, message)
                 }
                 _ => true,
             };
