@@ -5,6 +5,7 @@
 
 mod clean_sessions;
 mod cluster;
+mod kept_limits;
 mod outcomes;
 mod room;
 mod waiting;
