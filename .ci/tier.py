@@ -28,8 +28,8 @@ CARGO = shlex.split(os.environ.get("CARGO", "cargo"))
 BUILD = ["--workspace", *sys.argv[2:]]
 SECOND_TIER_CRATES = os.environ.get("SECOND_TIER_CRATES", "").split()
 
-# The first tier has the black-box tests with one of these in their name. The last selects the releases' fixtures.
-SUBJECTS = ("harness::", "mqtt::conformance::", "_of_commit_")
+# The first tier has the black-box tests with one of these in their name. The last two select the releases' fixtures.
+SUBJECTS = ("harness::", "mqtt::conformance::", "_of_commit_", "_of_protocol_12_")
 SIMULATOR = "src/troupemq/sim/"
 
 

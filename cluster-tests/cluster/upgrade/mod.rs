@@ -348,6 +348,20 @@ async fn the_backup_of_commit_8f300884_is_restored() {
 }
 
 #[tokio::test]
+async fn directories_of_protocol_12_are_served() {
+    let trio = directories_are_served("protocol-12").await;
+    upgrade_copies::served(&trio).await;
+    upgrade_backlogs::served(&trio).await;
+}
+
+#[tokio::test]
+async fn the_backup_of_protocol_12_is_restored() {
+    let trio = backup_is_restored("protocol-12").await;
+    upgrade_copies::served(&trio).await;
+    upgrade_backlogs::served(&trio).await;
+}
+
+#[tokio::test]
 async fn directories_of_protocol_11_are_served() {
     upgrade_copies::served(&directories_are_served("protocol-11").await).await;
 }
