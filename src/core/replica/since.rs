@@ -55,3 +55,5 @@ pub(crate) const BACKLOGS: u16 = 12;
 /// `Command::ReviewBacklog`: a shared subscription that holds messages waits however its last
 /// member has left.
 pub(crate) const BACKLOG_WAITS: u16 = 12;
+/// A shard records the topics whose latest message was not retained (`retained::unretained`).
+pub(crate) const UNRETAINED_TOPICS: u16 = 12;
