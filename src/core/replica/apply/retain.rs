@@ -8,6 +8,7 @@ use crate::mqtt::{Message, ReasonCode};
 use crate::replica::event::{Event, Outcome};
 use crate::replica::ids::ConnectionRef;
 use crate::replica::retained::Claim;
+use crate::replica::since;
 use crate::replica::state::State;
 
 impl State {
@@ -31,12 +32,28 @@ impl State {
             &mut self.due,
             &mut self.dirty,
         );
+        // A client's empty message without RETAIN stands for one that a limit keeps out.
+        let unretained = &mut self.retained.unretained;
+        if message.payload.is_empty()
+            && !message.retain
+            && message.publisher().is_some()
+            && self.rules.has(since::UNRETAINED_TOPICS)
+        {
+            unretained.add(&message.topic, scope.index, &mut self.dirty);
+        } else {
+            unretained.remove(&message.topic, &mut self.dirty);
+        }
         self.retained.changed_index = scope.index;
         scope.emit(Event::Retained {
             message: Arc::clone(message),
             former,
             index: scope.index,
         });
+    }
+
+    /// Whether a limit is known to have kept the topic's latest message from being retained.
+    pub fn is_unretained(&self, topic: &str) -> bool {
+        self.retained.unretained.contains(topic)
     }
 
     pub(super) fn claim(&mut self, scope: &Scope, client: &str, version: u64) {

@@ -8,6 +8,7 @@ use crate::replica::event::Outcome;
 use crate::replica::format::body_of;
 use crate::replica::records::{RecordKey, encode};
 use crate::replica::retained::Claim;
+use crate::replica::since;
 use crate::replica::testing::{Bench, connect, message, on};
 
 const REFUSED: Option<Outcome> = Some(Outcome::Refused(ReasonCode::SessionTakenOver));
@@ -61,6 +62,28 @@ fn an_old_connection_neither_replaces_nor_restores_what_a_newer_one_retained() {
             ],
             [Some(Outcome::Done), REFUSED]
         );
+    }
+}
+
+#[test]
+fn a_topic_is_unretained_until_its_next_value_or_deletion() {
+    let since = since::UNRETAINED_TOPICS;
+    for (version, next) in [(since - 1, ""), (since, ""), (since, "new")] {
+        let mut bench = Bench::new();
+        bench.state.rules.version = version;
+        let mut is_unretained_after = |payload: &'static str, retain| {
+            let message = Arc::new(Message {
+                payload: payload.into(),
+                retain,
+                ..Message::clone(&message("t"))
+            });
+            bench.run(Command::Retain { message });
+            bench.state = bench.reloaded();
+            bench.state.is_unretained("t")
+        };
+        assert!(!is_unretained_after("old", true));
+        assert_eq!(is_unretained_after("", false), version == since);
+        assert!(!is_unretained_after(next, true));
     }
 }
 

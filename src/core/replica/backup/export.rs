@@ -237,6 +237,7 @@ impl<'a> Exporter<'a> {
             | RecordKey::GroupEpoch(_)
             | RecordKey::FirstGroupSeq
             | RecordKey::Claim(_)
+            | RecordKey::Unretained(_)
             | RecordKey::RetainedCopy(_)
             | RecordKey::Group(_)
             | RecordKey::Declared(_)

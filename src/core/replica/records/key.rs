@@ -124,6 +124,8 @@ pub(crate) enum RecordKey {
     Claim(ByteString),
     /// See `retained::copies`; since cluster version 11.
     RetainedCopy(PayloadDigest),
+    /// The hash of a topic in `retained::unretained`; since cluster version 12.
+    Unretained(u64),
     Outbox(Position),
     /// A Will that waits for its check. This and the next exist since cluster version 9.
     DueWill(Position),
@@ -200,6 +202,7 @@ const ASSUMED_SENT: u8 = 0x2F;
 const RETAINED: u8 = 0x30;
 const CLAIM: u8 = 0x31;
 const RETAINED_COPY: u8 = 0x32;
+const UNRETAINED: u8 = 0x33;
 const OUTBOX: u8 = 0x40;
 const DUE_WILL: u8 = 0x41;
 const CHECKS_ALL_WILLS: u8 = 0x42;
@@ -358,6 +361,7 @@ impl RecordKey {
             ),
             Self::Claim(client) => joined(CLAIM, &[client.as_ref()]),
             Self::RetainedCopy(digest) => joined(RETAINED_COPY, &[&digest.0]),
+            Self::Unretained(hash) => joined(UNRETAINED, &[&hash.to_be_bytes()]),
             Self::Retained(topic) => joined(RETAINED, &[topic.as_ref()]),
             Self::ChecksAllWills => vec![CHECKS_ALL_WILLS],
             Self::PartlyTaken(source) => joined(PARTLY_TAKEN, &[&source.0.to_be_bytes()]),
@@ -481,6 +485,7 @@ impl RecordKey {
             RETAINED_COPY => Self::RetainedCopy(
                 PayloadDigest::decode(rest).ok_or("the digest has the wrong size")?,
             ),
+            UNRETAINED => Self::Unretained(u64::from_be_bytes(number(rest)?)),
             RETAINED => Self::Retained(name(rest)?),
             PARTLY_TAKEN => Self::PartlyTaken(ShardId(u16::from_be_bytes(number(rest)?))),
             KEPT_UPLOAD => Self::KeptUpload(u64::from_be_bytes(number(rest)?)),

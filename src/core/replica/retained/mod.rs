@@ -6,6 +6,7 @@ pub(super) mod cursor;
 mod store;
 mod tree;
 mod unconfirmed;
+mod unretained;
 
 pub use copies::COPY_UNUSED_MS;
 pub use tree::{Matching, RetainedTree};

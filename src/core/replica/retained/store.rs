@@ -11,6 +11,7 @@ use super::copies::Copies;
 use super::cursor::RetainedCursor;
 use super::tree::RetainedTree;
 use super::unconfirmed::Unconfirmed;
+use super::unretained::Unretained;
 use crate::mqtt::{Message, SubscriptionFilter};
 use crate::replica::due::{DueKey, DueTimes};
 use crate::replica::footprint::{cursor_bytes, retained_bytes};
@@ -25,6 +26,7 @@ pub(crate) struct RetainedStore {
     /// Subscriptions with retained messages left to queue, by client and Topic Filter.
     pub cursors: BTreeMap<ByteString, BTreeMap<ByteString, RetainedCursor>>,
     pub unconfirmed: Unconfirmed,
+    pub unretained: Unretained,
     pub claims: Claims,
     pub copies: Copies,
     /// A message counts for the tenant that published it.

@@ -140,6 +140,7 @@ impl State {
                 self.groups.first_seq = Some(seq);
             }
             RecordKey::Claim(client) => self.retained.claims.insert(client, decode(key, value)?),
+            RecordKey::Unretained(hash) => self.retained.unretained.load(hash, decode(key, value)?),
             RecordKey::RetainedCopy(digest) => self.load_copy(digest, key, value)?,
             RecordKey::Retained(topic) => self.load_retained(topic, key, value)?,
             RecordKey::Outbox(position) => self.load_event(position, key, value)?,

@@ -100,6 +100,7 @@ fn keys_are_read_back_as_they_were_written() {
         RecordKey::Waiting(group("g", "t"), WaitCause::Backlog),
         RecordKey::Held(group("g", "t")),
         RecordKey::Claim("c".into()),
+        RecordKey::Unretained(0x6162),
         RecordKey::RetainedCopy(crate::replica::PayloadDigest::of(b"p")),
         RecordKey::Retained("t".into()),
         RecordKey::Outbox(Position {

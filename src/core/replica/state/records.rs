@@ -72,6 +72,7 @@ impl State {
                 .chain(retained)
                 .chain(claims)
                 .chain(self.retained.copies.records())
+                .chain(self.retained.unretained.records())
                 .chain(outbox)
                 .chain(partly_taken)
                 .chain(kept_uploads)
@@ -310,6 +311,7 @@ impl State {
             RecordKey::GroupEpoch(id) => self.groups.epochs.get(id).map(encode),
             RecordKey::FirstGroupSeq => self.groups.first_seq.as_ref().map(encode),
             RecordKey::Claim(client) => self.retained.claims.by_client.get(client).map(encode),
+            RecordKey::Unretained(hash) => self.retained.unretained.value(*hash),
             RecordKey::RetainedCopy(digest) => self.retained.copies.get(digest).map(encode),
             RecordKey::Retained(topic) => self
                 .retained

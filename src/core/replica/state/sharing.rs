@@ -194,6 +194,7 @@ impl State {
                 | RecordKey::GroupEpoch(_)
                 | RecordKey::FirstGroupSeq
                 | RecordKey::Claim(_)
+                | RecordKey::Unretained(_)
                 | RecordKey::RetainedCopy(_)
                 | RecordKey::Consumer(_)
                 | RecordKey::RetainedCursor(..)

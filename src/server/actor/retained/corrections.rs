@@ -201,6 +201,7 @@ pub(crate) fn next_correction(
             Some(stored) => (stored.received_at_ms > entry.unretained_at_ms).then_some(stored),
             // Subscribers are not told that a message has expired.
             None => (entry.unretained_at_ms == 0
+                && !is_unretained(node, &topic)
                 && may_be_deleted(node, &topic, &entry, connected_at_ms))
             .then(|| deletion(&topic)),
         };
@@ -212,6 +213,12 @@ pub(crate) fn next_correction(
     }
 }
 
+/// Whether the replica lacks the topic because its latest message was not retained. A snapshot shows
+/// that as it shows a deletion.
+fn is_unretained(node: &ServerContext, topic: &str) -> bool {
+    node.read(node.shard_of(topic), |state| state.is_unretained(topic)) == Some(true)
+}
+
 /// Whether a deletion explains why the replica lacks the message that was sent.
 fn may_be_deleted(node: &ServerContext, topic: &str, entry: &Entry, connected_at_ms: u64) -> bool {
     entry.has_deletion
@@ -221,7 +228,8 @@ fn may_be_deleted(node: &ServerContext, topic: &str, entry: &Entry, connected_at
 
 /// Whether a snapshot may hide the deletion of an unexpired message that was sent. The message may
 /// also never have been stored. So only a snapshot during this connection counts, and none if a limit
-/// was reached when the message arrived.
+/// was reached when the message arrived: `is_unretained` knows only recent topics, and none before
+/// cluster version 12.
 pub(super) fn may_have_skipped_deletion(
     node: &ServerContext,
     topic: &str,

@@ -13,7 +13,7 @@ use crate::replica::{Command, ShardId};
 use crate::sim::Options;
 use crate::sim::machine::node::SHARDS;
 use crate::sim::oracle::Ending;
-use crate::sim::plan::{Feature, Plan};
+use crate::sim::plan::{Feature, MIB, Plan};
 use crate::sim::tests::test_kit::*;
 use crate::sim::trace::Trace;
 use crate::sim::world::World;
@@ -63,7 +63,10 @@ fn write_for(world: &mut World, ms: u64) {
 /// A cluster whose subscribers have the values of `v/old` and `v/same`, and their node. It leads
 /// the other shard. All other clients are on the leader of `SHARD`.
 fn subscribed() -> (World, usize) {
-    let plan = Plan::fixed(&[Feature::Devices], &[], 0);
+    subscribed_with(Plan::fixed(&[Feature::Devices], &[], 0))
+}
+
+fn subscribed_with(plan: Plan) -> (World, usize) {
     let world = World::with_plan(1, plan, &Options::default());
     let mut world = balance(world, Protocol::default());
     let [home, other_home] = [GROUP + 1, GROUP].map(|group| leader(&world, group));
@@ -150,6 +153,20 @@ fn a_skipped_value_is_sent_once_and_an_unchanged_one_is_not_repeated() {
 fn a_skipped_deletion_is_sent() {
     let world = skip(subscribed(), &[("v/old", AtMostOnce, true)]);
     assert_eq!(received(world, 0), [["v/old deleted"]; 2]);
+}
+
+/// The snapshot lacks `v/old`, although no client has deleted it.
+#[test]
+fn a_message_that_was_not_retained_causes_no_deletion() {
+    let (mut world, home) = subscribed_with(Plan {
+        volume_bytes: Some(3 * 1024 * MIB),
+        ..Plan::fixed(&[Feature::Devices], &[], 0)
+    });
+    let full = leader(&world, GROUP);
+    world.take_space(full, 0);
+    run_for(&mut world, 1_000);
+    let world = skip((world, home), &[("v/old", AtMostOnce, false)]);
+    assert_eq!(received(world, 0), [[""; 0]; 2]);
 }
 
 /// Neither the old replica nor the snapshot has the topic.
