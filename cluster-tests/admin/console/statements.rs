@@ -36,14 +36,6 @@ async fn log_in(api: &Api) -> String {
     answer["token"].as_str().unwrap().to_owned()
 }
 
-fn wait_until_it_gives_up_its_clients(node: &Node) {
-    wait::until("the node gives up its clients", SOON * 3, || {
-        let log = node.stderr();
-        log.contains("no majority was reachable for too long")
-            .then_some(())
-    });
-}
-
 async fn newest_failover(api: &Api, node: &str) -> Value {
     wait::until_async(&format!("a failover of {node}"), SOON, async || {
         let all = api.all("management/failovers").await;
@@ -123,16 +115,17 @@ async fn the_last_node_that_accepts_clients_is_named_and_its_connects_count_once
     // The restart of a drained node must not hide the outage that its death has caused.
     assert_eq!(trio.nodes[0].admin(&["undrain"]).code, Some(0));
     trio.nodes[1].kill();
-    wait_until_it_gives_up_its_clients(&trio.nodes[0]);
+    overview("no group has a leader", &|it| {
+        let groups = it["groups"].as_array().unwrap();
+        groups.iter().all(|group| group["leader"].is_null())
+    });
     trio.nodes[1..].iter_mut().for_each(Node::launch);
     trio.wait_ready();
     wait::until("the timeline has the lost majority", SOON, || {
         let timeline = get(apis[0], "management/failovers");
         let mut all = timeline["items"].as_array()?.iter();
-        all.any(|it| {
-            it["id"].is_number() && it["node"] == "node1" && it["start"] == "MAJORITY_LOST"
-        })
-        .then_some(())
+        all.any(|it| it["id"].is_number() && it["node"] == "node3" && it["majorityLost"] == true)
+            .then_some(())
     });
 }
 
@@ -145,7 +138,11 @@ async fn a_logout_holds_on_a_node_that_was_down_and_a_survivor_is_not_called_sil
     let logout = operator.with_token(&ended);
     assert_eq!(logout.post("auth/logout", &json!({})).await.0, 204);
     trio.nodes[1].kill();
-    wait_until_it_gives_up_its_clients(&trio.nodes[0]);
+    wait::until("node1 gives up its clients", SOON * 3, || {
+        let log = trio.nodes[0].stderr();
+        log.contains("no majority was reachable for too long")
+            .then_some(())
+    });
     trio.nodes[1].start();
     assert_eq!(
         newest_failover(&operator, "node1").await["start"],
