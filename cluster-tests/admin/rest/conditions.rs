@@ -125,6 +125,16 @@ async fn a_ban_says_whom_it_covers_and_which_ban_it_replaces() {
         assert!(finished.stderr.contains("white space"), "{finished:?}");
     }
 
+    let mut show = Command::new(program());
+    let missing = run(
+        show.args(["client", "show", "car-5 ", "--url", &api.base]),
+        SOON,
+    );
+    assert!(
+        missing.stderr.contains("client \"car-5 \" has no session"),
+        "{missing:?}"
+    );
+
     let for_good = json!({"clientId": "thief", "reason": "stolen"});
     let for_an_hour = json!({"clientId": "thief", "durationSeconds": 3600});
     let if_new = ("If-None-Match", "*");

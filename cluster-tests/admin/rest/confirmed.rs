@@ -243,6 +243,11 @@ async fn a_channel_moves_and_purges_what_was_counted_and_a_slash_stands_for_a_do
         ["dead", "jobs.retry"]
     );
 
+    let found = api.command(&["channel", "return", "queues", "dead", "--dry-run"]);
+    assert!(
+        found.starts_with("found 1 message, of which only dead letters move;"),
+        "{found}"
+    );
     let command = ["channel", "return", "queues", "dead", "--to", "jobs.retry"];
     let found = api.command(&[&command[..], &["--dry-run"]].concat());
     let up_to = found.split_whitespace().next_back().unwrap();

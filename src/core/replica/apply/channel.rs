@@ -32,7 +32,9 @@ impl State {
         } else {
             None
         };
-        let held = (deleted.as_ref()).and_then(|(key, _)| self.channel_summary(key));
+        let held = (deleted.as_ref())
+            .and_then(|(key, _)| self.channels.find(key))
+            .map(|(_, channel)| channel.own_messages());
         let outcome = self
             .update_channels()
             .apply((scope.origin.0, scope.origin.1), command)
@@ -55,8 +57,8 @@ impl State {
             );
         }
         match (outcome, held) {
-            (ChannelOutcome::Done, Some(held)) => ChannelOutcome::Purged {
-                messages: held.messages,
+            (ChannelOutcome::Done, Some(messages)) => ChannelOutcome::Purged {
+                messages,
                 rest_before: None,
             },
             (outcome, _) => outcome,

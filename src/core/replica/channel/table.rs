@@ -175,6 +175,11 @@ impl Channel {
         self.log.len() + self.queue.messages
     }
 
+    /// The messages that end with the channel. Its transfers continue.
+    pub(crate) fn own_messages(&self) -> u64 {
+        self.log.len() + self.queue.own_messages()
+    }
+
     /// The members of all its groups.
     pub(super) fn members(&self) -> usize {
         self.head.groups.values().map(Group::len).sum::<usize>() + self.groups.members()

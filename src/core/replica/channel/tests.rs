@@ -484,7 +484,10 @@ fn a_requeued_message_survives_the_deletion_of_its_queue() {
     rig.send_all(&["a", "b"]);
     let (lease, _) = rig.receive(1, 2, 0);
     rig.settle(lease, Some(&[1]), Settlement::Requeue("other".into()));
-    rig.run(ChannelCommand::Delete { key: queue("q") });
+    assert_matches!(
+        rig.run(ChannelCommand::Delete { key: queue("q") }),
+        ChannelOutcome::Purged { messages: 1, .. }
+    );
     rig.pass(0);
     rig.move_transfers();
     assert_eq!(

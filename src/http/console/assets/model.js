@@ -112,7 +112,7 @@
  */
 /**
  * @typedef {{type: string, name: string, active: boolean, lastActivityAt: string, incomingMessages: number,
- *   outgoingMessages: number, messages: number, bytes: number, delayed: number, inFlight: number, consumers: number}} Channel
+ *   outgoingMessages: number, messages: number, bytes: number, waiting: number, delayed: number, inFlight: number, consumers: number}} Channel
  */
 /** @typedef {Payload & {sequence: number, clientId: string, metadata: string, receivedAt: string}} ChannelMessage */
 /** @typedef {{time: string, node: string, text: string}} TraceLine */

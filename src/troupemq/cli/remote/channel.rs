@@ -175,9 +175,16 @@ pub(super) fn run(arguments: &ChannelArgs) -> Result<(), Error> {
             )
         }
         ChannelCommand::Return {
-            channel, removal, ..
+            channel,
+            to,
+            removal,
         } if removal.dry_run => {
-            queue::print_count(json, &api.get(&channel.path("/messages/count")?)?)
+            let remark = if to.is_some() {
+                ""
+            } else {
+                ", of which only dead letters move"
+            };
+            queue::print_count(json, &api.get(&channel.path("/messages/count")?)?, remark)
         }
         ChannelCommand::Return {
             channel,

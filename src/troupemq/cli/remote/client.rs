@@ -183,7 +183,11 @@ pub(super) fn run(arguments: &ClientArgs) -> Result<(), Error> {
                 .map_err(|error| no_session(error, &it.id, None))?;
             super::users::warn(&answer);
             output::print(json, &answer, || {
-                Ok(visible(&format!("subscribed {} to {}", it.id, it.filter)))
+                Ok(format!(
+                    "subscribed {} to {}",
+                    output::name(&it.id),
+                    output::name(&it.filter)
+                ))
             })
         }
         ClientCommand::Unsubscribe(it) => {
@@ -192,10 +196,11 @@ pub(super) fn run(arguments: &ClientArgs) -> Result<(), Error> {
                     .query(&[("topicFilter", &it.filter)]),
             )?;
             output::print(json, &json!({ "removed": true }), || {
-                Ok(visible(&format!(
+                Ok(format!(
                     "unsubscribed {} from {}",
-                    it.id, it.filter
-                )))
+                    output::name(&it.id),
+                    output::name(&it.filter)
+                ))
             })
         }
         ClientCommand::Disconnect(ending) => end(&api, ending, "/connection", "disconnected", json),
@@ -453,7 +458,7 @@ fn end(
     let mut result = json!({ "id": id, done: true });
     let held = queue::held(&response, &mut result);
     output::print(json, &result, || {
-        Ok(format!("{done} {}{held}", visible(id)))
+        Ok(format!("{done} {}{held}", output::name(id)))
     })
 }
 
@@ -470,7 +475,8 @@ fn no_session(error: Error, id: &str, last_event: Option<&Value>) -> Error {
         ))
     });
     Error::Failed(format!(
-        "client {id} has no session; {}",
+        "client {} has no session; {}",
+        output::name(id),
         end.as_deref().unwrap_or("see `troupemq client list`")
     ))
 }

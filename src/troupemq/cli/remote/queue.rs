@@ -57,7 +57,7 @@ pub(super) struct Removal {
 impl Removal {
     pub(super) fn purge(&self, api: &Api, path: &str, json: bool) -> Result<(), Error> {
         if self.dry_run {
-            return print_count(json, &api.get(&format!("{path}/count"))?);
+            return print_count(json, &api.get(&format!("{path}/count"))?, "");
         }
         let request = api.request(Method::DELETE, path).timeout(LONG);
         let answer = api.json(request.query(&[("upTo", &self.up_to)]))?;
@@ -68,11 +68,12 @@ impl Removal {
     }
 }
 
-pub(super) fn print_count(json: bool, answer: &Value) -> Result<(), Error> {
+/// `remark` follows the number of messages.
+pub(super) fn print_count(json: bool, answer: &Value, remark: &str) -> Result<(), Error> {
     output::print(json, answer, || {
         let Selection { count, up_to } = parse(answer)?;
         Ok(format!(
-            "found {}; to spare later ones, replace --dry-run with --up-to {up_to}",
+            "found {}{remark}; to spare later ones, replace --dry-run with --up-to {up_to}",
             messages(count)
         ))
     })

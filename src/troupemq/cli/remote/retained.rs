@@ -114,7 +114,7 @@ pub(super) fn run(arguments: &RetainedArgs) -> Result<(), Error> {
         RetainedCommand::Delete { filter, removal } if removal.dry_run => {
             let request = api.request(Method::GET, "mqtt/retained-count");
             let request = request.query(&[("filter", filter)]).timeout(LONG);
-            queue::print_count(json, &api.json(request)?)
+            queue::print_count(json, &api.json(request)?, "")
         }
         RetainedCommand::Delete { filter, removal } => {
             let answer = api.json(

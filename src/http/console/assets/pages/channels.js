@@ -26,6 +26,14 @@ import {
 /** The other types hold no messages. */
 const STORING = ["queues", "events_store"];
 
+/**
+ * The messages that end with a channel. Those on their way to another queue still arrive there.
+ * @param {Channel} channel
+ */
+function ownMessages({ type, messages, waiting, delayed, inFlight }) {
+  return type === "queues" ? waiting + delayed + inFlight : messages;
+}
+
 /** @param {Context} context */
 export default function channels(context) {
   const [type, name] = [context.query.get("type"), context.query.get("name")];
@@ -41,7 +49,7 @@ export default function channels(context) {
         h(
           "p",
           {},
-          `It holds ${format.count(channel.messages, "message")} now. They are deleted with its counts, and so are any that arrive meanwhile. This cannot be undone.`,
+          `It holds ${format.count(ownMessages(channel), "message")} now. They are deleted with its counts, and so are any that arrive meanwhile. This cannot be undone.`,
         ),
       run: async () =>
         `Deleted ${name}.${await deleteWithMessages(api.path`kubemq/channels/${type}/${name}`)}`,
