@@ -7,6 +7,7 @@ use super::{
     FULL_AT, WAITING, backend, drain, fill, leave_subscribed, payload, send, small_queues,
     unlimited,
 };
+use crate::admin::rest::api::Api;
 use crate::harness::SOON;
 use crate::harness::client::{Client, Options, publish, user_property};
 use crate::harness::kit::{DROPPED, wait_metric};
@@ -66,6 +67,28 @@ async fn mqtt_5_is_refused_and_only_qos_1_reaches_the_other_subscribers() {
     assert_eq!(node.metric("troupemq_queue_full_refusals_total"), 8.0);
     assert_eq!(node.metric(DROPPED), 0.0);
     drain(node.mqtt(), 0..FULL_AT).await;
+}
+
+#[tokio::test]
+async fn client_why_explains_a_full_queue_for_its_subscriber_and_a_refused_publisher() {
+    let _permit = acquire(Weight::Node);
+    let node = Node::ready(small_queues());
+    leave_subscribed(node.mqtt(), &backend(), "t").await;
+    fill(node.mqtt(), "t").await;
+    let mut publisher = Client::connect(node.mqtt(), &Options::v5("publisher")).await;
+    let code = publisher.publish("t", b"late", AtLeastOnce).await;
+    assert_eq!(code, ReasonCode::QuotaExceeded);
+    publisher.ping().await;
+    let api = Api::of(&node);
+    for (command, expected) in [
+        (&["client", "why", "backend"][..], "Its queue is full"),
+        (&["client", "why", "publisher"], "`troupemq queues`"),
+        (&["client", "why"], "backend"),
+    ] {
+        let why = api.command(command);
+        let words = Vec::from_iter(why.split_whitespace()).join(" ");
+        assert!(words.contains(expected), "{why}");
+    }
 }
 
 #[tokio::test]

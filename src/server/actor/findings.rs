@@ -20,6 +20,9 @@ use crate::session::mount::split_key;
 pub use crate::signal::refusal::RefusalCause;
 pub(crate) use refusal::{cause_of_code, cause_of_fault};
 
+/// The cause of a `Kind::RefusedAtLimit` that the publisher cannot avoid.
+pub const NO_SPACE: &str = "PUBLISH: a queue, the memory or a disk is full";
+
 /// The limit of each of the three tables.
 const TABLE_BYTES_MAX: usize = 8 * 1024 * 1024;
 const FINDINGS_PER_CLIENT_MAX: usize = 16;

@@ -25,6 +25,10 @@ pub(in crate::service) enum Condition {
         is_connected: bool,
     },
     QueueInGracePeriod(QueueInGracePeriod),
+    /// An unlimited queue has outgrown its space.
+    QueueWithoutSpace {
+        messages: usize,
+    },
     HoldingPublishers {
         messages: usize,
     },
@@ -93,6 +97,17 @@ impl Condition {
         }
     }
 
+    /// It locks the session's shard.
+    pub(super) fn of_unlimited_queue(
+        node: &ServerContext,
+        client: &str,
+        messages: usize,
+    ) -> Option<Self> {
+        let owner = (messages > 0).then(|| QueueOwner::Session(client.into()))?;
+        let space = node.queue_space(&owner)?;
+        (space.bytes > space.full_bytes).then_some(Self::QueueWithoutSpace { messages })
+    }
+
     pub(super) fn of_memory_queue(node: &ServerContext, messages: usize) -> Option<Self> {
         let limit = u64::from(node.settings.queue.max_queue_size);
         let is_limited = !node.resources().has_unlimited_queues;
@@ -154,7 +169,9 @@ impl Condition {
     pub(super) fn kind(&self) -> FindingKind {
         match self {
             Self::NotAcknowledging(_) => FindingKind::NotAcknowledging,
-            Self::QueueFull { .. } | Self::QueueInGracePeriod(_) => FindingKind::QueueFull,
+            Self::QueueFull { .. }
+            | Self::QueueInGracePeriod(_)
+            | Self::QueueWithoutSpace { .. } => FindingKind::QueueFull,
             Self::HoldingPublishers { .. } => FindingKind::HoldingPublishers,
             Self::Qos0Subscriptions { .. } => FindingKind::Qos0Subscription,
             Self::UnreachableSubscriptions { .. } | Self::TopicsOff { .. } => {

@@ -124,7 +124,9 @@ impl Admin {
         let is_holding = nodes.iter().any(|node| node.is_holding_publishers);
         let conditions = [
             live.as_ref().and_then(LiveClient::silence),
-            full_queue.or_else(|| Condition::of_memory_queue(&self.node, in_memory)),
+            full_queue
+                .or_else(|| Condition::of_unlimited_queue(&self.node, id, stored))
+                .or_else(|| Condition::of_memory_queue(&self.node, in_memory)),
             is_holding.then_some(Condition::HoldingPublishers {
                 messages: stored + in_memory,
             }),

@@ -154,7 +154,9 @@ impl Admin {
                     .chain(unreachable)
                     .flatten()
                     .collect();
-                (backlog > 0 || is_in_memory || !conditions.is_empty()).then_some((
+                let queued = session.queue.len();
+                (queued > 0 || is_in_memory || !conditions.is_empty()).then_some((
+                    queued,
                     backlog,
                     is_in_memory,
                     conditions,
@@ -166,8 +168,11 @@ impl Admin {
         let mut scan = Scan::new(self, str::cmp, None, read);
         // A replica is unavailable only while the node starts or stops.
         while let Ok(Some(found)) = scan.next().await {
-            for (client, (backlog, is_in_memory, conditions)) in found {
+            for (client, (queued, backlog, is_in_memory, conditions)) in found {
                 let id = ShownId::of(&client);
+                if let Some(full) = Condition::of_unlimited_queue(&self.node, &client, queued) {
+                    survey.add(id.clone(), &full, now);
+                }
                 conditions
                     .iter()
                     .for_each(|(condition, at)| survey.add(id.clone(), condition, *at));

@@ -6,7 +6,7 @@ use troupemq_core::signal::DropReason;
 use troupemq_core::signal::refused_delivery;
 use troupemq_core::signal::removal::RemovalReason;
 use troupemq_core::signal::shortage::Shortage;
-use troupemq_server::actor::findings::{Finding, Kind, RefusalCause};
+use troupemq_server::actor::findings::{Finding, Kind, NO_SPACE, RefusalCause};
 
 use super::condition::{Condition, EmqxPrefix};
 use crate::rest::model::{ClientCounters, ClientFinding, FindingKind, Timestamp};
@@ -54,6 +54,7 @@ pub(super) fn of_present(condition: &Condition, last_at: Timestamp) -> ClientFin
             is_connected,
         } => (*messages, queue_full(*messages, *limit, *is_connected)),
         Condition::QueueInGracePeriod(queue) => (queue.messages, queue.text()),
+        Condition::QueueWithoutSpace { messages } => (*messages, queue_without_space()),
         Condition::HoldingPublishers { messages } => (*messages, holding_publishers()),
         Condition::Qos0Subscriptions { count, first } => {
             (*count, qos0_subscriptions(*count, first))
@@ -166,6 +167,13 @@ fn queue_full(messages: usize, limit: u64, is_connected: bool) -> Text {
     (
         format!("{offline}Its queue is full with {full}, so messages are dropped or refused."),
         remedy,
+    )
+}
+
+fn queue_without_space() -> Text {
+    (
+        "Its queue is full, so its publishers wait or are refused.".to_owned(),
+        "Let the client catch up, add space, or delete its session with `troupemq client delete`.",
     )
 }
 
@@ -379,6 +387,10 @@ fn describe_past(finding: &Finding) -> Option<(String, &'static str)> {
         ),
         Kind::RefusedAsInvalid => (format!("{refused} as invalid ({cause})."), PROTOCOL_REMEDY),
         Kind::ClosedAtLimit => (format!("{closed} at a limit ({cause})."), LIMIT_REMEDY),
+        Kind::RefusedAtLimit if cause == NO_SPACE => (
+            format!("{refused} at a limit ({cause})."),
+            "`troupemq queues` names a full queue, and `troupemq cluster status` a full memory or disk. Free space there, and send the message again.",
+        ),
         Kind::RefusedAtLimit => (format!("{refused} at a limit ({cause})."), LIMIT_REMEDY),
         Kind::WaitedForRoom => (
             format!(

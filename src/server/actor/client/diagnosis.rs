@@ -191,10 +191,9 @@ impl Client {
                 Kind::RefusedAtLimit,
                 "PUBLISH: a limit of retained messages is reached",
             ),
-            PublishRefusal::QuotaExceeded => self.note_own(
-                Kind::RefusedAtLimit,
-                "PUBLISH: a queue, the memory or a disk is full",
-            ),
+            PublishRefusal::QuotaExceeded => {
+                self.note_own(Kind::RefusedAtLimit, crate::actor::findings::NO_SPACE)
+            }
             other => self.note_own(
                 Kind::RefusedAsInvalid,
                 &format!("PUBLISH: {}", other.label().replace('-', " ")),
