@@ -82,8 +82,8 @@ async fn client_why_explains_a_full_queue_for_its_subscriber_and_a_refused_publi
     let api = Api::of(&node);
     for (command, expected) in [
         (&["client", "why", "backend"][..], "Its queue is full"),
-        (&["client", "why", "publisher"], "`troupemq queues`"),
-        (&["client", "why"], "backend"),
+        (&["client", "why", "publisher"][..], "`troupemq queues`"),
+        (&["client", "why"][..], "backend"),
     ] {
         let why = api.command(command);
         let words = Vec::from_iter(why.split_whitespace()).join(" ");
