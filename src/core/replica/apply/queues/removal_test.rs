@@ -58,7 +58,6 @@ fn an_abandoned_session_is_kept_if_its_client_has_connected_since() {
     assert_eq!(bench.run(remove(1)).0, Outcome::Done);
     assert!(bench.state.stored_session("c").is_some());
     assert_eq!(bench.run(remove(2)).0, Outcome::Purged(1));
-    assert_eq!(bench.run(remove(2)).0, Outcome::Done);
     assert_eq!(
         removals(&mut bench),
         [(
@@ -67,6 +66,7 @@ fn an_abandoned_session_is_kept_if_its_client_has_connected_since() {
             1
         )]
     );
+    assert_eq!(bench.run(remove(2)).0, Outcome::Done);
 }
 
 #[test]
