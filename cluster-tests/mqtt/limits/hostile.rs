@@ -12,10 +12,11 @@ use troupemq_mqtt::packet::{RetainHandling, Subscribe, SubscriptionOptions, Subs
 use troupemq_mqtt::{Packet, ProtocolVersion, QoS, ReasonCode, codec};
 
 use crate::harness::client::{Client, Gone, Options, publish};
-use crate::harness::config::Config;
+use crate::harness::config::{Config, QUEUE_LIMIT};
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
 use crate::harness::{SOON, wait};
+use crate::mqtt::flow::queues;
 use crate::mqtt::transports::pki::Pki;
 use crate::mqtt::transports::{KINDS, address, config, way};
 
@@ -193,6 +194,8 @@ async fn subscribers_that_never_read_are_bounded_and_end_with_their_keep_alive()
     // Turn off `$dropped`, whose memory use is not under test.
     let node = Node::ready(Config {
         addons: false,
+        // Without a limit, a missed QoS 1 message can close the client before its Keep Alive does.
+        mqtt: queues(QUEUE_LIMIT).mqtt,
         ..config(&pki, "NONE", SOON)
     });
     for kind in ["TCP Listener", "Websocket Listener"] {
