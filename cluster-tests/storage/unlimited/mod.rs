@@ -7,6 +7,7 @@ mod clean_sessions;
 mod cluster;
 mod kept_limits;
 mod outcomes;
+mod pacing;
 mod room;
 mod waiting;
 

@@ -1,6 +1,9 @@
 //! Makes a publisher wait before a QoS 1 or 2 message is routed, while a connected receiver that
-//! makes progress has no room for it. `troupemq_core::backpressure` has the rules. An unlimited
-//! stored queue takes no part, unless `backpressure` is `always`.
+//! makes progress has no room for it. `troupemq_core::backpressure` has the rules.
+//!
+//! An unlimited stored queue always has room for half a window, unless `backpressure` is `always`.
+//! So its publishers wait only for commits. Without that wait, a flood would make each commit much
+//! larger than the window that the subscriber gets from it, and deliveries would nearly stop.
 //!
 //! Most messages cost one counter per receiver. Once half of a receiver's window is used, a task
 //! reads its queue, and keeps doing so while the queue is filling.
@@ -149,14 +152,18 @@ fn wait_or_drop<'a>(
     let mut early_drops = EarlyDrops::default();
     let is_shared = receivers(matches).nth(1).is_some();
     // Check all of them, so that their queues are read in parallel.
-    without_room.for_each(|(index, usage, weight)| {
+    without_room.for_each(|(index, usage, mut weight)| {
+        let receiver = || Watched::at(node, matches, index).map(|(receiver, _)| receiver);
+        // A heavier message would wait until the subscriber has emptied the queue.
+        if weight > FULL / 4 && receiver().is_some_and(|it| it.paces_by_commits(node)) {
+            weight = FULL / 4;
+        }
         let ask = || {
             windows.verdict(usage, weight, offer.has_turn, is_shared, || {
                 droppable(index)
             })
         };
-        let watch_and_ask =
-            || watch(node, Watched::at(node, matches, index)?.0, weight).then(ask)?;
+        let watch_and_ask = || watch(node, receiver()?, weight, is_shared).then(ask)?;
         match ask().or_else(watch_and_ask).unwrap_or(Verdict::Admit) {
             Verdict::Admit | Verdict::Wait if offer.behind.contains(&usage.key()) => {
                 full.insert(0, usage)
@@ -262,11 +269,11 @@ fn unit(node: &ServerContext) -> u32 {
 }
 
 /// Starts to read the queue of a receiver that may be short of room. Returns false if that is not
-/// needed.
-fn watch(node: &Arc<ServerContext>, receiver: Watched, weight: u32) -> bool {
+/// needed. A message `is_shared` if it has other receivers.
+fn watch(node: &Arc<ServerContext>, receiver: Watched, weight: u32, is_shared: bool) -> bool {
     let windows = &node.limits.windows;
     let usage = receiver.usage();
-    if !receiver.paces_publishers(node) {
+    if !receiver.is_connected(node) || (is_shared && receiver.paces_by_commits(node)) {
         windows.relax(usage, usage.used());
         return false;
     }

@@ -54,7 +54,8 @@ pub(super) async fn run(node: Arc<ServerContext>, receiver: Watched, wanted: Arc
         let Some(plan) = windows.plan(usage, request) else {
             return;
         };
-        let mut is_unpaced = false;
+        let paces_by_commits = receiver.paces_by_commits(&node);
+        let mut is_unpaced = paces_by_commits;
         let reading = match probe::read(&node, &receiver, plan, via_outbox).await {
             Probed::Gone => return windows.stop(usage),
             Probed::Reading(QueueReading {
@@ -63,6 +64,7 @@ pub(super) async fn run(node: Arc<ServerContext>, receiver: Watched, wanted: Arc
                 position,
             }) => {
                 if silence.observe(position, started.elapsed())
+                    && !paces_by_commits
                     && fill > windows.window().monitored()
                     && let Some(reading) = probe::stored_for_silent(&node, &receiver)
                 {
@@ -104,7 +106,11 @@ pub(super) async fn run(node: Arc<ServerContext>, receiver: Watched, wanted: Arc
         ) else {
             return;
         };
-        report.update(decision.status);
+        report.update(if paces_by_commits {
+            Status::default()
+        } else {
+            decision.status
+        });
         if let Some(left_ms) = decision.announce_ms {
             releases::announce(&node, &receiver, left_ms);
         }

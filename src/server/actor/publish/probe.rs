@@ -100,10 +100,9 @@ impl Watched {
         self.shard(node).and_then(read) == Some(true)
     }
 
-    /// Whether publishers keep to the receiver's pace before its queue is full.
-    pub(crate) fn paces_publishers(&self, node: &ServerContext) -> bool {
-        self.is_connected(node)
-            && (node.resources().backpressure == Backpressure::Always || !self.is_unlimited(node))
+    /// Whether publishers wait only for the commits of earlier messages, and never for the receiver.
+    pub(crate) fn paces_by_commits(&self, node: &ServerContext) -> bool {
+        node.resources().backpressure != Backpressure::Always && self.is_unlimited(node)
     }
 
     /// A group has the default state.
@@ -131,7 +130,7 @@ impl Watched {
 
 pub(crate) enum Probed {
     Reading(QueueReading),
-    /// The receiver no longer paces its publishers, or its node cannot report on it.
+    /// The receiver is no longer connected, or its node cannot report on it.
     Gone,
     /// The shard or the peer did not answer.
     Failed,
@@ -145,7 +144,7 @@ pub(crate) async fn read(
     plan: Plan,
     via_outbox: bool,
 ) -> Probed {
-    let Some(cluster) = node.cluster().filter(|_| receiver.paces_publishers(node)) else {
+    let Some(cluster) = node.cluster().filter(|_| receiver.is_connected(node)) else {
         return Probed::Gone;
     };
     let shard = receiver.shard(node);
@@ -271,12 +270,23 @@ fn read_stored(node: &ServerContext, receiver: &Watched, is_silent: bool) -> Opt
     // A queue beyond its limit drops once it has outgrown the room, so its publishers wait before.
     let room_bytes = node.room_bytes().unwrap_or(u64::MAX);
     let is_scarce = |bytes: u64| bytes > room_bytes / 2;
+    let paces_by_commits = receiver.paces_by_commits(node);
     let reading =
         |state: &State, queue: &Queue, head: &QueueHead, held: Held, uncounted, position| {
             let messages = u32::try_from(queue.len())
                 .unwrap_or(u32::MAX)
                 .saturating_sub(queue.retained_count + held.entries)
                 .saturating_sub(state.exempt_entries(&owner));
+            if paces_by_commits {
+                // The ceiling is two windows, so half a window always fits. A queue without messages
+                // is neither slow nor stalled.
+                let fill_max = node.limits.windows.window().unchecked(true) / 2 * 3;
+                return QueueReading {
+                    fill: fraction(messages.into(), head.limit.into()).min(fill_max),
+                    messages: 0,
+                    position,
+                };
+            }
             let grace = state.grace(&owner);
             let counted = match grace {
                 None => messages,
