@@ -371,15 +371,18 @@ impl Node {
 
     /// Takes a backup, and returns its size.
     pub(crate) fn backup_bytes(&self) -> Result<u64, Failure> {
+        let file = self.home.join("backup");
         let output = Command::new(&self.program)
-            .args(["backup", "create", "--output", "-", "--data"])
+            .args(["backup", "create", "--output"])
+            .arg(&file)
+            .arg("--data")
             .arg(self.data())
             .output()?;
         if !output.status.success() {
             let error = String::from_utf8_lossy(&output.stderr);
             return Err(format!("the backup failed: {}", error.trim()).into());
         }
-        Ok(output.stdout.len() as u64)
+        Ok(fs::metadata(file)?.len())
     }
 
     pub(crate) fn data(&self) -> PathBuf {
