@@ -24,6 +24,8 @@ class Client:
         self.paho = mqtt.Client(CallbackAPIVersion.VERSION2, client_id, protocol=mqtt.MQTTv5)
         self.paho.username_pw_set("operator", password)
         self.paho.on_message = lambda _client, _data, message: self.messages.append(message)
+        self.connack = "no CONNACK"
+        self.paho.on_connect = lambda _client, _data, _flags, code, _properties: setattr(self, "connack", f"CONNACK: {code}")
 
     @contextlib.contextmanager
     def connected(self, pod: str) -> Iterator[None]:
@@ -41,7 +43,7 @@ class Client:
         while not done():
             assert time.monotonic() < deadline, f"the client timed out with {len(self.messages)} messages"
             if error := self.paho.loop(0.2):
-                raise ConnectionError(mqtt.error_string(error))
+                raise ConnectionError(f"{mqtt.error_string(error)} ({self.connack})")
 
     def subscribe(self, topic_filter: str, qos: int) -> None:
         granted: list[object] = []
