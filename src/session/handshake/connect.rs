@@ -209,6 +209,10 @@ fn client_id(
     Err(Violation::ClientIdEmpty)
 }
 
+/// Paho for Python takes a larger Maximum Packet Size for a malformed CONNACK, although MQTT allows
+/// it. A quarter of 1 GiB is one byte more.
+const ANNOUNCED_PACKET_BYTES_MAX: u32 = 268_435_455;
+
 /// The server's capabilities for CONNACK. Values equal to the specification's defaults are omitted.
 fn capabilities(settings: &SessionSettings) -> ConnackProperties {
     let unless_available = |available: bool| (!available).then_some(false);
@@ -219,7 +223,7 @@ fn capabilities(settings: &SessionSettings) -> ConnackProperties {
         maximum_qos: (settings.max_qos != QoS::ExactlyOnce).then_some(settings.max_qos),
         retain_available: unless_available(settings.retained_messages),
         maximum_packet_size: (max_packet_size < PROTOCOL_MAX_PACKET_SIZE_BYTES)
-            .then_some(max_packet_size),
+            .then_some(max_packet_size.min(ANNOUNCED_PACKET_BYTES_MAX)),
         // Offer no aliases while the node is short of alias memory.
         topic_alias_maximum: Some(settings.topic_alias_max)
             .filter(|max| *max > 0 && settings.alias_memory.is_below_soft_limit()),

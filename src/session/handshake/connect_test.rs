@@ -207,6 +207,19 @@ fn connack_leaves_the_defaults_out() {
 }
 
 #[test]
+fn connack_announces_no_packet_size_that_paho_refuses() {
+    for max_packet_size_bytes in 268_435_455..268_435_460 {
+        let mut rig = Rig::new(SessionSettings {
+            max_packet_size_bytes,
+            ..settings()
+        });
+        rig.connect(connect(V5));
+        let properties = rig.connack(Ok(Registered::default())).properties;
+        assert_eq!(properties.maximum_packet_size, Some(268_435_455));
+    }
+}
+
+#[test]
 fn connack_announces_every_restriction() {
     let restricted = SessionSettings {
         server_receive_maximum: 7,
