@@ -233,6 +233,15 @@ mod tests {
     use crate::config::tls::fixture::{Ca, put};
 
     #[test]
+    #[cfg_attr(
+        not(all(
+            feature = "kafka",
+            feature = "mongodb",
+            feature = "postgresql",
+            feature = "grpc"
+        )),
+        ignore = "the reference describes the program with all its features"
+    )]
     fn the_reference_pages_match_the_command_line() {
         let folder = tempfile::tempdir().unwrap();
         let reference = folder.path().join("reference.md");
@@ -344,6 +353,15 @@ mod tests {
 
     /// Creates the files that the examples refer to, then runs `troupemq config check` on each.
     #[test]
+    #[cfg_attr(
+        not(all(
+            feature = "kafka",
+            feature = "mongodb",
+            feature = "postgresql",
+            feature = "grpc"
+        )),
+        ignore = "the reference describes the program with all its features"
+    )]
     fn every_example_passes_the_check_without_warnings() {
         let home = tempfile::tempdir().unwrap();
         let conf = home.path().join("conf");
