@@ -241,6 +241,9 @@ impl State {
     /// Whether an offline session's queue drops every published message until `until_ms` by the
     /// local wall clock, unless its client connects or an operator purges it.
     pub fn drops_while_offline(&self, client: &ByteString, until_ms: u64) -> bool {
+        if self.is_session_unlimited(client) {
+            return false;
+        }
         let Some(stored) = self.sessions.table.stored(client) else {
             return false;
         };
@@ -251,7 +254,6 @@ impl State {
         let last_ms = self.head.last_at_ms;
         let until_ms = last_ms.saturating_add(until_ms.saturating_sub(self.last_at_local_ms()));
         stored.session.connection.is_none()
-            && !self.is_session_unlimited(client)
             && !head.discard_oldest
             && !self.queues.rejects()
             && self.grace_clock().has_passed(stored.lifetime.changed_ms)

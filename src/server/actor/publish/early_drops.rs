@@ -17,6 +17,7 @@ use crate::actor::memory::messages::can_store_reports;
 use crate::actor::supervisor::state::signal_bus::BusItem;
 use crate::cluster::{Cluster, SubmitError};
 use crate::mqtt::{Message, QoS, topic_name};
+use crate::replica::broadcast::PART_TARGETS;
 use crate::replica::{NodeId, ShardId, State, consumer};
 use crate::routing::{ClientMatch, Matches};
 use crate::signal::namespace::{Namespace, is_in_namespace};
@@ -92,13 +93,16 @@ impl EarlyDrops {
             return;
         }
         for (shard, clients) in (0..).zip(by_shard) {
-            cluster.read(ShardId(shard), |state| {
-                for (index, client) in clients {
-                    if state.drops_while_offline(client, until_ms) {
-                        self.push(index, now_ms);
+            // The shard applies nothing while it is read.
+            for part in clients.chunks(PART_TARGETS) {
+                cluster.read(ShardId(shard), |state| {
+                    for (index, client) in part {
+                        if state.drops_while_offline(client, until_ms) {
+                            self.push(*index, now_ms);
+                        }
                     }
-                }
-            });
+                });
+            }
         }
         // This sort merges the ascending runs.
         self.receivers.sort();
