@@ -128,7 +128,7 @@ async fn small_nodes_refuse_no_broadcast_for_dead_sessions() {
 
 #[tokio::test]
 async fn the_will_of_a_connection_that_is_taken_over_follows_its_broadcasts() {
-    // A node has about ten of these in flight.
+    // A node has about twenty of these in flight.
     const BROADCASTS: usize = 200;
     let fleet = Fleet::leave(default_trio(Weight::Cluster), 200).await;
     let mut watcher = Client::subscribed(fleet.trio.mqtt(2), &session("watcher"), &[TOPIC]).await;

@@ -14,9 +14,9 @@ use super::large_payload::{APART_BYTES_MIN, Cut, cut_payload};
 use super::since;
 use crate::mqtt::Message;
 
-/// The parts of a broadcast have at most this many targets on average. A shard applies one in about
-/// 30 ms.
-pub const PART_TARGETS: usize = 2048;
+/// The parts of a broadcast have at most this many targets on average. A shard applies and writes one
+/// in about 20 ms. Each part has a backlog, so smaller parts would store more copies.
+pub const PART_TARGETS: usize = 1024;
 /// A message is not split if each part would repeat more bytes than this.
 const REPEATED_BYTES_MAX: usize = 64 * 1024;
 

@@ -83,7 +83,7 @@ fn round_trips(pending: &mut Pending) -> Vec<String> {
 #[test]
 fn one_part_is_in_flight_and_only_its_own_publisher_waits() {
     let mut pending = Pending::new(1, 100);
-    let mut broadcast = publish(&mut pending, "a", 5_000, 1);
+    let mut broadcast = publish(&mut pending, "a", 2_500, 1);
     let refused = Outcome::Refused(ReasonCode::QuotaExceeded);
     assert_eq!(round_trip(&mut pending, &refused), "A");
     assert!(broadcast.try_recv().is_err());
@@ -107,18 +107,23 @@ fn one_part_is_in_flight_and_only_its_own_publisher_waits() {
 #[test]
 fn publishers_take_turns_and_small_broadcasts_share_a_round_trip() {
     let mut pending = Pending::new(1, 100);
-    publish(&mut pending, "a", 5_000, 1);
-    for _ in 0..3 {
+    publish(&mut pending, "a", 2_500, 1);
+    for _ in 0..5 {
         publish(&mut pending, "b", 1_000, 1);
     }
-    assert_eq!(round_trips(&mut pending), ["A", "BB", "A", "B", "A", "A"]);
+    // A turn ends with its batch, which has room for three of these.
+    assert_eq!(round_trips(&mut pending), ["A", "BBB", "A", "BB", "A", "A"]);
+    for _ in 0..5 {
+        publish(&mut pending, "b", 1_000, 1);
+    }
+    assert_eq!(round_trips(&mut pending), ["BBBB", "B"]);
 }
 
 #[test]
 fn the_parts_of_an_upload_stay_together_and_its_withdrawal_cancels_it() {
     let mut pending = Pending::new(1, 100);
-    publish(&mut pending, "a", 3_000, 20_000);
-    let mut second = publish(&mut pending, "b", 3_000, 30_000);
+    publish(&mut pending, "a", 1_500, 20_000);
+    let mut second = publish(&mut pending, "b", 1_500, 30_000);
     for expected in ["<20000>A", "A<30000>", "B"] {
         assert_eq!(round_trip(&mut pending, &Outcome::Done), expected);
     }
@@ -130,7 +135,7 @@ fn the_parts_of_an_upload_stay_together_and_its_withdrawal_cancels_it() {
 #[test]
 fn a_client_has_a_broadcast_until_its_last_part_is_sent() {
     let mut pending = Pending::new(1, 100);
-    publish(&mut pending, "a", 3_000, 1);
+    publish(&mut pending, "a", 1_500, 1);
     publish(&mut pending, "b", 1, 1);
     assert!(!pending.has_broadcast(&"b".into(), 0));
     for expected in ["bA", "A"] {

@@ -9,7 +9,7 @@
 //! commands are not blocked. A publisher's messages keep their order [MQTT-4.6.0-6]: its later ones
 //! wait behind the payload, and the payload's command waits until all earlier commands are sent.
 //!
-//! Broadcasts wait there too, and only about one part's worth of their targets is in flight. Their
+//! Broadcasts wait there too. Only one part of a large one is in flight, or a few small ones. Their
 //! publishers take turns, except while the parts of one share an upload.
 //!
 //! Consumers' acknowledgements go ahead of all unsent commands. A consumer's window advances only
@@ -52,6 +52,9 @@ pub(crate) const WINDOW_LARGE_BATCHES: usize = 4;
 pub(crate) const GIVE_UP_MS: u64 = 10_000;
 /// A message with this many targets is a broadcast.
 const BROADCAST_TARGETS_MIN: usize = 128;
+/// The targets of the broadcasts in flight. Successive broadcasts mostly reach the same sessions,
+/// which then share their writes. The parts of one never do, so each counts as this many.
+const TARGETS_IN_FLIGHT_MAX: usize = 4 * PART_TARGETS;
 
 /// The name under which the broker's own messages keep their order. No client has it.
 static BROKER: ByteString = ByteString::from_static("");
@@ -162,7 +165,7 @@ impl Bulk {
     fn is_due(&self, targets: usize) -> bool {
         !self.body.is_empty()
             || targets.min(self.targets) == 0
-            || targets + self.targets <= PART_TARGETS
+            || targets + self.targets <= TARGETS_IN_FLIGHT_MAX
     }
 
     /// The next part. It is copied, so that retained log entries do not keep the whole payload
@@ -269,8 +272,7 @@ impl Pending {
             self.check_admission(first, !body.is_empty())?;
         }
         for (part, body) in parts {
-            let targets = part.command.target_count().max(1);
-            self.add(part, body, targets);
+            self.add(part, body, TARGETS_IN_FLIGHT_MAX);
         }
         Ok(())
     }

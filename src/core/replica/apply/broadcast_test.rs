@@ -87,18 +87,18 @@ fn take(to: Position, count: usize) -> Command {
 
 #[test]
 fn the_parts_are_even_and_have_each_target_once() {
-    let mut all = targets(20_000);
-    let dropped = all.queued.split_off(19_000);
+    let mut all = targets(10_000);
+    let dropped = all.queued.split_off(9_000);
     all.set_dropped(Shortage::Disk, dropped);
     let enqueue = |message, targets| Command::Enqueue { message, targets };
     let parts = split(enqueue(message("t"), all.clone()), 11).unwrap();
     assert_eq!(parts.len(), 16);
-    let mut left = (19_000, 1_000);
+    let mut left = (9_000, 1_000);
     for (at, part) in parts.into_iter().enumerate() {
         let Cut::Small(Command::Enqueue { targets, .. }) = part else {
             panic!("release 0.6.0 cannot apply {part:?}")
         };
-        assert!((1_100..1_400).contains(&targets.len()), "{}", targets.len());
+        assert!((550..700).contains(&targets.len()), "{}", targets.len());
         assert!(
             targets
                 .iter()
@@ -110,7 +110,7 @@ fn the_parts_are_even_and_have_each_target_once() {
     assert_eq!(left, (0, 0));
     assert!(split(enqueue(message("t"), targets(PART_TARGETS)), 12).is_err());
     assert!(split(enqueue(large(), all), 11).is_err());
-    assert!(split(take(Position::default(), 5_000), 11).is_err());
+    assert!(split(take(Position::default(), 2_500), 11).is_err());
 }
 
 #[test]
@@ -121,7 +121,7 @@ fn a_large_payload_is_uploaded_and_stored_once_even_across_restarts() {
         let mut bench = fleet(&disk);
         let all = commands(Command::Enqueue {
             message: large(),
-            targets: targets(5_000),
+            targets: targets(2_500),
         });
         assert_eq!(all.len(), 5);
         for command in all.into_iter().take(count) {
@@ -154,11 +154,11 @@ fn a_large_payload_is_uploaded_and_stored_once_even_across_restarts() {
 #[test]
 fn a_new_leader_queues_an_event_only_for_the_remaining_receivers() {
     // The new leader has other parts, or none.
-    for (applied, count) in [(1, 3_000), (3, 20_000), (2, SESSIONS)] {
+    for (applied, count) in [(1, 1_500), (3, 10_000), (2, SESSIONS)] {
         let disk = Disk::default();
         let mut bench = fleet(&disk);
         let (to, _) = bench.state.outbox_after(Position::default(), 1).remove(0);
-        let mut former = commands(take(to, 5_000));
+        let mut former = commands(take(to, 2_500));
         let late = former.split_off(applied);
         assert_eq!(bench.run(late[0].clone()).0, Outcome::Stale, "a gap");
         for command in former {

@@ -267,7 +267,7 @@ fn a_thousand_broadcasts_to_five_thousand_sessions_take_less_than_five_mib() {
             disk.write(&mut bench.state);
         }
     }
-    assert_eq!(bench.state.backlog_counts(), (4, 4 * 21));
+    assert_eq!(bench.state.backlog_counts(), (8, 8 * 21));
     assert_eq!(bench.state.queued_count(), SESSIONS * 21);
     let last = sizes(&disk);
     for kind in 0..3 {
@@ -275,7 +275,7 @@ fn a_thousand_broadcasts_to_five_thousand_sessions_take_less_than_five_mib() {
         assert!(all < 3 << 20, "{kind}: {all}");
     }
     let restored = restore(&export(&bench.state, &disk), bench.now_ms).state;
-    assert_eq!(restored.backlog_counts(), (4, 4 * 21));
+    assert_eq!(restored.backlog_counts(), (8, 8 * 21));
 
     disk.reads();
     return_of(&mut bench, 7, 5);
@@ -324,16 +324,16 @@ fn a_message_of_a_shared_subscription_follows_the_unread_entries() {
 #[test]
 fn a_fleet_that_outgrows_one_command_moves_its_cursors_once() {
     let disk = Disk::default();
-    let mut bench = fleet(&disk, 2_100);
-    for count in [2_000, 2_100] {
+    let mut bench = fleet(&disk, 1_100);
+    for count in [1_000, 1_100] {
         broadcast(&mut bench, message("t"), count);
     }
     disk.write(&mut bench.state);
-    for count in [2_100, 2_100] {
+    for count in [1_100, 1_100] {
         broadcast(&mut bench, message("t"), count);
     }
     assert!(bench.state.unwritten().records <= 8);
-    assert_eq!(bench.state.queued_count(), 2_000 + 3 * 2_100);
+    assert_eq!(bench.state.queued_count(), 1_000 + 3 * 1_100);
 }
 
 #[test]
