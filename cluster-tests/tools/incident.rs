@@ -59,7 +59,7 @@ async fn the_clients_and_drops_of_a_stop_are_explained_after_a_rolling_restart()
     let none = text(&trio.nodes[1], "client missing").unwrap();
     assert_eq!(none.trim(), "no missing clients");
 
-    for index in 0..3 {
+    for index in [0, 1, 2, 1] {
         assert!(trio.nodes[index].stop().success());
         trio.nodes[index].launch();
         trio.wait_ready();
@@ -67,9 +67,12 @@ async fn the_clients_and_drops_of_a_stop_are_explained_after_a_rolling_restart()
 
     let node = &trio.nodes[1];
     let top = wait::until("top has the drops", SOON, || {
-        text(node, "top --once").filter(|top| top.contains("node1: dropped"))
+        text(node, "top --once").filter(|top| top.contains("node1: the whole cluster"))
     });
-    assert!(top.contains("node1: dropped 4 Session Ended\n"), "{top}");
+    let dropped = "node1: the whole cluster meanwhile dropped 4 Session Ended\n";
+    assert!(top.contains(dropped), "{top}");
+    let why = text(node, "client why").unwrap();
+    assert!(why.contains("when a node last started"), "{why}");
     assert!(
         top.contains(" 0 of 1 ") && top.contains("node1: 2 clean sessions ended"),
         "{top}"

@@ -113,13 +113,13 @@ fn describe_list(list: FindingList) -> String {
         parts.push("Not all findings could be read, so the numbers are lower bounds. See --client-id and --within.".to_owned());
     }
     parts.extend(gaps(&list.missing_nodes, list.evicted_clients));
+    parts.extend(list.counted_since.map(|since| {
+        format!(
+            "Findings are complete only since {}, when a node last started.",
+            time(since)
+        )
+    }));
     if list.total > 0 {
-        parts.extend(list.counted_since.map(|since| {
-            format!(
-                "Counts are complete only since {}, when a node last started.",
-                time(since)
-            )
-        }));
         parts.push("`troupemq client why ID` says what to do.".to_owned());
     }
     parts.join("\n\n").trim_start().to_owned()

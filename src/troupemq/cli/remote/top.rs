@@ -23,6 +23,10 @@ const RESOLUTION_MS: u64 = 50;
 /// A node that is frozen must not leave its last update on the screen for long.
 const UPDATE_TIMEOUT: Duration = Duration::from_secs(5);
 const UNKNOWN: &str = "unknown";
+/// The failovers that are still shown after a rolling restart, which adds one for each node.
+const EARLIER_FAILOVERS: usize = 3;
+/// The most that the API returns.
+const FAILOVERS_MAX: usize = 100;
 
 #[derive(Debug, Args)]
 #[command(after_long_help = EXAMPLES)]
@@ -106,10 +110,12 @@ fn read(api: &Api, timeout: Option<Duration>) -> Result<Value, Error> {
         None => api.get(path),
     };
     let mut state = get("management/overview")?;
+    let nodes = state["nodes"].as_array().map_or(0, Vec::len);
+    let limit = (EARLIER_FAILOVERS + nodes).min(FAILOVERS_MAX);
     if let Some(fields) = state.as_object_mut() {
         fields.insert(
             "failovers".to_owned(),
-            get("management/failovers?limit=3")?["items"].clone(),
+            get(&format!("management/failovers?limit={limit}"))?["items"].clone(),
         );
     }
     Ok(state)
@@ -203,14 +209,15 @@ fn failover_notes(entry: &TimelineEntry) -> impl Iterator<Item = String> {
     let reasons: Vec<String> = reasons
         .map(|(reason, count)| format!("{count} {reason}"))
         .collect();
-    let dropped = (!reasons.is_empty()).then(|| format!("dropped {}", reasons.join(", ")));
+    let dropped = (!reasons.is_empty())
+        .then(|| format!("the whole cluster meanwhile dropped {}", reasons.join(", ")));
     let ended = entry
         .sessions_ended
         .filter(|count| *count > 0)
         .map(|count| {
             let sessions = if count == 1 { "session" } else { "sessions" };
             format!(
-                "{count} clean {sessions} ended; DROPPED omits what such clients missed while away"
+                "{count} clean {sessions} ended; DROPPED omits what they had in flight or missed while away"
             )
         });
     let missing = entry
