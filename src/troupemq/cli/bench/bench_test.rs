@@ -201,7 +201,7 @@ fn a_scenario_that_cannot_start_reports_why() {
     );
     let (status, output) = run_bench(&["connect", "127.0.0.1:x", "--json", "-", "--html", "-"]);
     assert!(
-        status == 2 && output.contains("its own file"),
+        status == 2 && output.contains("can use standard output"),
         "{status} {output}"
     );
     // A port without a listener.

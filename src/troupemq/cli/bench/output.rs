@@ -112,6 +112,12 @@ impl Destination {
 /// Refuses a page that would replace a result file, as in `report --html *.json`.
 pub(super) fn check_page_path(page: Option<&Path>, result: Option<&Path>) -> Result<(), Failure> {
     let Some(page) = page else { return Ok(()) };
+    if stdio::is_standard(page) && result.is_some_and(stdio::is_standard) {
+        return Err(Failure::Plan(
+            "only one of --html and --json can use standard output; give the other its own file"
+                .into(),
+        ));
+    }
     let resolve = |path: &Path| {
         fs::canonicalize(path)
             .or_else(|_| std::path::absolute(path))
