@@ -63,10 +63,8 @@ case $input in
   -) exec 3<&0 ;;
   *) exec 3<"${input:-/dev/null}" ;;
 esac
-case $output in
-  '' | -) exec 4>&1 ;;
-  *) exec 4>"$output" ;;
-esac
+# This fails early if the file cannot be written, and keeps an earlier report until the run starts.
+[[ -z $output || $output == - ]] || : >>"$output"
 kubectl=(kubectl --context "${HELM_KUBECONTEXT:-}" --namespace "$namespace")
 
 annotation() {
@@ -122,4 +120,8 @@ if ! "${kubectl[@]}" wait "$pod" --for condition=Ready --timeout 5m >/dev/null; 
   fail "the pod has not started within five minutes"
 fi
 read -r -a arguments <<<"$(annotation arguments)"
+case $output in
+  '' | -) exec 4>&1 ;;
+  *) exec 4>"$output" ;;
+esac
 "${kubectl[@]}" exec --stdin "$pod" -- troupemq bench "$scenario" "${arguments[@]}" ${options[@]+"${options[@]}"} <&3 >&4
