@@ -155,18 +155,19 @@ impl Accounts {
         self.overflowed.insert((message, queue.to_owned()));
     }
 
-    /// All nodes must see the same number, and at most one may count it.
+    /// All nodes must see the same number, and together count no more. One entry can have the purges
+    /// of two nodes, and each counts its own.
     pub(super) fn removed(&mut self, key: RemovalKey, removed: Removed) -> Result<(), String> {
         let known = self.removals.entry(key.clone()).or_insert(Removed {
-            is_counted: false,
+            counted: 0,
             ..removed
         });
-        if known.messages != removed.messages || (known.is_counted && removed.is_counted) {
+        if known.messages != removed.messages || known.counted + removed.counted > known.messages {
             return Err(format!(
                 "{key:?} was reported as {known:?}, and again as {removed:?}"
             ));
         }
-        known.is_counted |= removed.is_counted;
+        known.counted += removed.counted;
         Ok(())
     }
 
@@ -262,5 +263,17 @@ mod tests {
             accounts.ended(client, &profiles[client], how, now_ms + 10);
         }
         assert_eq!(accounts.accounts[&client].periods, [(10, 40), (30, 40)]);
+    }
+
+    #[test]
+    fn two_nodes_may_count_parts_of_a_removal_but_no_message_twice() {
+        let mut accounts = Accounts::new(&[]);
+        let report = |counted| {
+            let entry = (crate::replica::ShardId(0), 1);
+            let key = (entry, "device".to_owned(), RemovalReason::Purged);
+            let messages = 8;
+            accounts.removed(key, Removed { messages, counted }).is_ok()
+        };
+        assert_eq!([5, 0, 3, 1].map(report), [true, true, true, false]);
     }
 }

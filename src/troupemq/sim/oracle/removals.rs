@@ -14,8 +14,8 @@ pub(crate) type RemovalKey = ((ShardId, u64), String, RemovalReason);
 #[derive(Debug, Default, Clone, Copy)]
 pub(crate) struct Removed {
     pub messages: u64,
-    /// The node has added them to its metrics.
-    pub is_counted: bool,
+    /// Those that the node has added to its metrics, because it has submitted their command.
+    pub counted: u64,
 }
 
 #[derive(Default)]
@@ -36,6 +36,6 @@ impl Observer for Removals {
             .entry((entry, removal.queue().to_owned(), removal.reason))
             .or_default();
         removed.messages += removal.messages;
-        removed.is_counted |= seen.is_counted_here;
+        removed.counted += removal.messages * u64::from(seen.is_counted_here);
     }
 }
