@@ -3,7 +3,7 @@
 #
 # usage: k8s/bench.sh [-n NAMESPACE] SCENARIO [OPTIONS OF THAT SCENARIO...]
 #
-# The clients use TLS if the release has it. Without --user, they get the chart's login, or a temporary built-in user.
+# The clients use TLS if the release has it, and do not verify its certificate. Without --user, they get the chart's login, or a temporary built-in user.
 # The files of --html or --json, and of --logins or --password-file, are on this machine.
 #
 #   NAMESPACE          the namespace, if -n is not given (default mqtt)
@@ -53,6 +53,7 @@ while [ $# -gt 0 ]; do
     --topic) topic=$value ;;
     # The chart decides that.
     --tls | --insecure) ;;
+    --ca-file) fail "remove --ca-file: the pod connects to the Service's own name, and does not verify the certificate" ;;
     *) options+=("$1") ;;
   esac
   [[ $name != --user && "$scenario $name" != "connect --logins" ]] || needs_login=''
@@ -63,7 +64,7 @@ case $input in
   -) exec 3<&0 ;;
   *) exec 3<"${input:-/dev/null}" ;;
 esac
-# This fails early if the file cannot be written, and keeps an earlier report until the run starts.
+# This fails early if the file cannot be written, and keeps an earlier report.
 [[ -z $output || $output == - ]] || : >>"$output"
 kubectl=(kubectl --context "${HELM_KUBECONTEXT:-}" --namespace "$namespace")
 
@@ -83,7 +84,10 @@ manage() {
 
 # shellcheck disable=SC2329 # The trap calls it.
 clean_up() {
-  "${kubectl[@]}" delete "$pod" --now >/dev/null || true
+  [ -z "$bench" ] || kill "$bench" 2>/dev/null || true
+  [ -z "$report" ] || rm -f "$report"
+  # A pod on a dead machine is not deleted until the machine is back.
+  "${kubectl[@]}" delete "$pod" --now --timeout 15s >/dev/null || true
   [ -z "$user" ] || manage user delete "$user" >/dev/null || true
   [ -z "$role" ] || manage role delete "$role" >/dev/null || true
 }
@@ -93,7 +97,7 @@ values=$(helm get values "$release" --namespace "$namespace" --output yaml) ||
 manifest=$(helm template "$release" "$chart" --namespace "$namespace" --values - --set tests.benchPod=true \
   --show-only templates/tests/bench.yaml <<<"$values")
 pod=$("${kubectl[@]}" create --filename - --output name <<<"$manifest") || fail "cannot create the pod"
-run=${pod#pod/} user='' role=''
+run=${pod#pod/} user='' role='' bench='' report=''
 trap clean_up EXIT
 
 topic=${topic:-troupemq-test/$run}
@@ -122,6 +126,22 @@ fi
 read -r -a arguments <<<"$(annotation arguments)"
 case $output in
   '' | -) exec 4>&1 ;;
-  *) exec 4>"$output" ;;
+  *)
+    report=$(mktemp)
+    exec 4>"$report"
+    ;;
 esac
-"${kubectl[@]}" exec --stdin "$pod" -- troupemq bench "$scenario" "${arguments[@]}" ${options[@]+"${options[@]}"} <&3 >&4
+machine=$("${kubectl[@]}" get "$pod" --output 'jsonpath={.spec.nodeName}')
+echo "bench.sh: the clients run on the machine $machine" >&2
+"${kubectl[@]}" exec --stdin "$pod" -- troupemq bench "$scenario" "${arguments[@]}" ${options[@]+"${options[@]}"} <&3 >&4 &
+bench=$!
+# kubectl does not notice that the pod's machine is dead.
+while sleep 2 && kill -0 "$bench" 2>/dev/null; do
+  ready=$("${kubectl[@]}" get "$pod" --output 'jsonpath={.status.conditions[?(@.type=="Ready")].status}' || true)
+  [ "$ready" != False ] || fail "the clients' pod on $machine has failed, so there is no result. To test a power cut, turn off another machine."
+done
+status=0
+wait "$bench" || status=$?
+bench=''
+[ ! -s "$report" ] || cat "$report" >"$output"
+exit "$status"

@@ -18,6 +18,8 @@ kubectl() {
     *" create --filename - "*) cat >pod.yaml && echo pod/troupemq-bench-test ;;
     *".annotations.bench/"*) sed -n "s|^    bench/$(tr -d '}' <<<"${!#}" | sed 's|.*/||'): ||p" pod.yaml | sed "s/^troupemq:/$SERVICE:/" ;;
     *" get pods --selector app.kubernetes.io/name=troupemq,"*) echo pod/down pod/troupemq-0 ;;
+    *"{.spec.nodeName}") echo machine1 ;;
+    *"{.status.conditions"*) echo True ;;
     *" wait pod/troupemq-bench-test "*) ;;
     *" delete pod/troupemq-bench-test "*) rm pod.yaml ;;
     *) echo "no stub for: kubectl $*" >&2 && return 1 ;;
@@ -65,7 +67,13 @@ fn a_storm_a_fleet_and_a_backup_need_only_kubectl_and_helm() {
 
     let report = shell("k8s/fleet.sh -n mqtt --devices 9 --duration 1 --quiet");
     assert!(report.contains("Nothing is missing"), "{report}");
-    shell("status=0; k8s/fleet.sh --qos 0 || status=$?; [ $status = 2 ] && [ ! -e pod.yaml ]");
+    for refused in ["--qos 0", "--ca-file tls.crt"] {
+        shell(&format!(
+            "status=0; k8s/fleet.sh {refused} --html storm.html || status=$?; [ $status = 2 ] && [ ! -e pod.yaml ]"
+        ));
+        let kept = std::fs::read_to_string(tools.path().join("storm.html")).unwrap();
+        assert_eq!(kept, page, "{refused}");
+    }
     let exec = "kubectl -n mqtt exec troupemq-0 -- troupemq";
     let access = shell(&format!("{exec} user list; {exec} role list"));
     assert!(
