@@ -1,5 +1,7 @@
 //! With default settings, queues that have outgrown the volumes stop only their own publishers.
 
+use std::process::Command;
+
 use troupemq_mqtt::QoS::AtLeastOnce;
 use troupemq_mqtt::ReasonCode::{QuotaExceeded, Success};
 
@@ -11,7 +13,7 @@ use crate::harness::node::Node;
 use crate::harness::numbered::{self, drain, leave, leave_devices, send};
 use crate::harness::permit::Weight;
 use crate::harness::trio::Trio;
-use crate::harness::{SOON, wait};
+use crate::harness::{SOON, program, script, wait};
 use crate::mqtt::expiry::wall_clock::WallClock;
 use crate::storage::queues::default_trio;
 
@@ -105,6 +107,16 @@ async fn many_dead_queues(weight: Weight, volume_mib: usize, count: usize, len: 
     };
     trio.start_all();
     leave_devices(&trio.all_mqtt(), count, numbered::device_id).await;
+    // A device whose disconnect is not yet in the log would count as away only since the restart.
+    for node in &trio.nodes {
+        wait::until("no device is connected", SOON, || {
+            let mut list = Command::new(program());
+            list.args(["client", "list", "--connected", "--json", "--data"]);
+            let listed = script::run(list.arg(node.data()), SOON);
+            let listed: serde_json::Value = serde_json::from_str(&listed.stdout).ok()?;
+            listed["items"].as_array()?.is_empty().then_some(())
+        });
+    }
     for node in &mut trio.nodes {
         node.kill();
         node.env.clear();
