@@ -81,7 +81,10 @@ pub(crate) fn offline(stage: &mut Stage<'_>) -> Result<Round, Failure> {
         .map(with_losses)
 }
 
+/// A complete round counts despite lost or reordered messages, because the report lists them.
 fn with_losses(mut round: Round) -> Round {
+    round.counts_with_faults =
+        round.lost.is_some() && round.values.iter().all(|(_, value)| value.is_finite());
     round
         .values
         .extend(round.lost.map(|lost| (figure::LOST, lost)));

@@ -28,7 +28,7 @@ impl Part {
 
     pub(crate) fn heading(self) -> &'static str {
         match self {
-            Self::Clusters => "Three nodes beside RabbitMQ and NATS",
+            Self::Clusters => "Three nodes beside other clusters",
             Self::OneNode => "One node beside FlashMQ and mosquitto",
             Self::Alone => "TroupeMQ alone",
             Self::Defaults => "Three nodes with default settings",

@@ -288,7 +288,7 @@ impl<'a> Report<'a> {
         );
         section(
             "Checks",
-            "A round with a fault does not count for a median, except in the scenarios of a fleet.",
+            "A round with a fault does not count for a median, except in the scenarios that show their losses.",
             self.checks(),
         );
         section(

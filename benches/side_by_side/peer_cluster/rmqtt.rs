@@ -25,8 +25,10 @@ const CLUSTER_WITHIN: Duration = Duration::from_secs(30);
 
 /// Writes a node's configuration, and returns the command that starts it.
 pub(super) fn configure(program: &Path, plan: &NodePlan<'_>) -> Result<Command, Failure> {
+    // A client of a failed node gets its CONNACK after this timeout. With the default of 10 s, the
+    // client would give up first, and not learn that it must subscribe again.
     let cluster = format!(
-        "leader_id = {}\nnode_grpc_addrs = {:?}\nraft_peer_addrs = {:?}\n",
+        "node_grpc_client_timeout = \"5s\"\nleader_id = {}\nnode_grpc_addrs = {:?}\nraft_peer_addrs = {:?}\n",
         id(LEADER),
         with_ids(plan.native),
         with_ids(plan.cluster),
