@@ -49,7 +49,7 @@ pub(crate) fn clusters(results: &Results<'_>, programs: &[BrokerProgram]) -> Opt
 <title>{title}</title>
 <style>{STYLE}</style>
 <rect class="page" width="100%" height="100%"/>
-<text x="{MARGIN}" y="28" font-size="16" font-weight="bold">{title}</text>
+<text x="{MARGIN}" y="28" font-size="14" font-weight="bold">{title}</text>
 "#
     );
     for (index, row) in rows.into_iter().enumerate() {
