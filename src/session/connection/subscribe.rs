@@ -136,7 +136,7 @@ impl Connected {
         Ok((filter, options))
     }
 
-    fn parse_filter(&self, text: &ByteString) -> Result<SubscriptionFilter, Violation> {
+    pub(crate) fn parse_filter(&self, text: &ByteString) -> Result<SubscriptionFilter, Violation> {
         if text.len() > usize::from(self.settings.max_topic_length) {
             return Err(Violation::FilterTooLong);
         }

@@ -97,6 +97,12 @@ impl Grammar {
         }
         Ok((pattern, levels))
     }
+
+    /// The canonical form of a topic or filter, if it names a channel.
+    pub(crate) fn canonical_text(self, text: &str) -> Option<String> {
+        let (pattern, levels) = self.split(text).ok()?;
+        Some(with_prefix(pattern, levels))
+    }
 }
 
 /// The canonical topic or filter for the levels that `Grammar::split` returned.
@@ -104,9 +110,11 @@ fn canonical(written: &ByteString, pattern: Pattern, levels: &str) -> ByteString
     if levels.len() < written.len() && !levels.contains('.') {
         return written.clone();
     }
-    [pattern.prefix(), "/", &levels.replace('.', "/")]
-        .concat()
-        .into()
+    with_prefix(pattern, levels).into()
+}
+
+fn with_prefix(pattern: Pattern, levels: &str) -> String {
+    [pattern.prefix(), "/", &levels.replace('.', "/")].concat()
 }
 
 /// Whether a topic or filter is in the client's own reply namespace, `$reply/<client id>/<suffix>`.

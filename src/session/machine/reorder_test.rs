@@ -5,7 +5,9 @@ use proptest::prelude::*;
 use proptest::sample::select;
 
 use crate::auth::Principal;
-use crate::interface::effect::Effect;
+use crate::interface::effect::{Effect, Registered};
+
+use crate::kubemq::Grammar;
 use crate::mqtt::codec::{self, MAX_PACKET_SIZE};
 use crate::mqtt::packet::Publish;
 use crate::mqtt::{Packet, ProtocolVersion, ReasonCode, topic_filter};
@@ -57,7 +59,7 @@ fn run(mut rig: Rig, packets: &[Packet], reorders: bool, answers: &[usize]) -> R
                 (ticket, false) => rig.unsubscribed(ticket, &[true]),
             }
         } else if rig.machine.wants_input() && !input.is_empty() {
-            if reorders && let Some(start) = rig.machine.subscribes_first(&input, |_| false) {
+            if reorders && let Some(start) = rig.machine.subscriptions_first(&input, |_| false) {
                 input[..start.len()].copy_from_slice(&start);
             }
             let frame = codec::frame(&input, MAX_PACKET_SIZE).unwrap().unwrap();
@@ -85,40 +87,87 @@ fn run(mut rig: Rig, packets: &[Packet], reorders: bool, answers: &[usize]) -> R
     run
 }
 
+fn kubemq_rig() -> Rig {
+    let mut rig = Rig::new(settings());
+    rig.machine = rig.machine.with_kubemq_grammar(Grammar::default());
+    rig.log_in(connect(V5), Principal::anonymous());
+    rig.connack(Ok(Registered::default()));
+    rig
+}
+
+/// Whether the last of the packets passes the first, a message that waits.
+fn passes_first(mut rig: Rig, packets: &[Packet]) -> bool {
+    let input = encoded(packets, rig.machine.protocol().unwrap());
+    let is_refused = |filter: &str| filter == "refused";
+    assert_eq!(rig.machine.subscriptions_first(&input, is_refused), None);
+    rig.packet(sub("first"));
+    let incomplete = &input[..input.len() - 1];
+    assert_eq!(
+        rig.machine.subscriptions_first(incomplete, is_refused),
+        None
+    );
+    rig.machine
+        .subscriptions_first(&input, is_refused)
+        .is_some()
+}
+
 #[test]
-fn subscribe_and_publish_in_turn_wait_once_for_hundreds() {
-    let pair = |n| {
-        [
-            sub(&format!("switch/{n}/+/set")),
-            message_to(&format!("switch/{n}")),
-        ]
-    };
-    let packets: Vec<_> = (0..500).flat_map(pair).collect();
-    for version in [V3, V5] {
-        let waits = |reorders| {
-            let run = run(Rig::of(version), &packets, reorders, &[usize::MAX]);
-            assert_eq!(run.requests.len(), 1_000);
-            run.waits
+fn changes_and_messages_in_turn_wait_once_for_hundreds() {
+    for change in [sub, unsub] {
+        let pair = |n| {
+            [
+                change(&format!("switch/{n}/+/set")),
+                message_to(&format!("switch/{n}")),
+            ]
         };
-        assert_eq!(waits(false), 500);
-        assert!(waits(true) <= 4, "{}", waits(true));
+        let packets: Vec<_> = (0..500).flat_map(pair).collect();
+        for rig in [|| Rig::of(V3), || Rig::of(V5), kubemq_rig] {
+            let waits = |reorders| {
+                let run = run(rig(), &packets, reorders, &[usize::MAX]);
+                assert_eq!(run.requests.len(), 1_000);
+                run.waits
+            };
+            assert_eq!(waits(false), 500);
+            assert!(waits(true) <= 4, "{}", waits(true));
+        }
     }
 }
 
 #[test]
-fn a_subscribe_passes_only_what_it_is_unrelated_to() {
-    let passes = |version, between: Packet, filter: &str| {
-        let mut rig = Rig::of(version);
-        let input = encoded(&[message_to("a/b"), between, sub(filter)], version);
-        let is_refused = |filter: &str| filter == "refused";
-        assert_eq!(rig.machine.subscribes_first(&input, is_refused), None);
-        rig.packet(sub("first"));
-        let incomplete = &input[..input.len() - 1];
-        assert_eq!(rig.machine.subscribes_first(incomplete, is_refused), None);
-        rig.machine.subscribes_first(&input, is_refused).is_some()
+fn an_unsubscribe_passes_no_acknowledgement() {
+    let passes = |between| passes_first(Rig::of(V5), &[message_to("a"), between, unsub("b")]);
+    assert!(passes(Packet::Pingreq));
+    assert!(!passes(puback(1)));
+}
+
+#[test]
+fn with_kubemqs_grammar_a_filter_is_compared_with_the_channel() {
+    for (topic, filter, is_unrelated) in [
+        ("a/b", "events/a/c", true),
+        ("a/b", "store/a/b", true),
+        ("queries/a", "$reply/client/1", true),
+        ("queues/a", "$share/g/queues/b", true),
+        ("a/b", "events/a/b", false),
+        ("events/a.b", "a/+", false),
+        ("store/a/b", "store/a.b", false),
+        ("queues/a.b", "$share/g/queues/a/b", false),
+        ("a//b", "c", false),
+    ] {
+        for change in [sub, unsub] {
+            let passes = passes_first(kubemq_rig(), &[message_to(topic), change(filter)]);
+            assert_eq!(passes, is_unrelated, "{topic} and {filter}");
+        }
+    }
+}
+
+#[test]
+fn a_change_passes_only_what_it_is_unrelated_to() {
+    let passes = |version, between: Packet, change: Packet| {
+        passes_first(Rig::of(version), &[message_to("a/b"), between, change])
     };
     for filter in ["c", "a/+/c", "$share/g/c"] {
-        assert!(passes(V5, message_to("b"), filter), "{filter}");
+        assert!(passes(V5, message_to("b"), sub(filter)), "{filter}");
+        assert!(passes(V5, message_to("b"), unsub(filter)), "{filter}");
     }
     for filter in [
         "b",
@@ -129,16 +178,17 @@ fn a_subscribe_passes_only_what_it_is_unrelated_to() {
         "c/#/d",
         "refused",
     ] {
-        assert!(!passes(V5, message_to("b"), filter), "{filter}");
+        assert!(!passes(V5, message_to("b"), sub(filter)), "{filter}");
+        assert!(!passes(V5, message_to("b"), unsub(filter)), "{filter}");
     }
     for between in [puback(1), pubrel(1), Packet::Pingreq] {
-        assert!(passes(V3, between, "c"));
+        assert!(passes(V3, between, sub("c")));
     }
     let leave = Packet::Disconnect(Box::new(disconnect(ReasonCode::Success, None)));
-    for between in [unsub("d"), leave, message_to(""), message_to("$d")] {
-        assert!(!passes(V5, between, "c"));
+    for between in [unsub("a/b"), leave, message_to(""), message_to("$d")] {
+        assert!(!passes(V5, between, sub("c")));
     }
-    assert!(!passes(ProtocolVersion::V3_1, message_to("b"), "c"));
+    assert!(!passes(ProtocolVersion::V3_1, message_to("b"), sub("c")));
 }
 
 #[test]
@@ -150,7 +200,7 @@ fn a_search_is_bounded_in_bytes() {
         ..publish("a", Q0, 0)
     }));
     let input = encoded(&[large, sub("b")], V5);
-    assert_eq!(rig.machine.subscribes_first(&input, |_| false), None);
+    assert_eq!(rig.machine.subscriptions_first(&input, |_| false), None);
 }
 
 fn any_packet() -> impl Strategy<Value = Packet> {
@@ -176,7 +226,7 @@ fn any_packet() -> impl Strategy<Value = Packet> {
     prop_oneof![
         40 => select(FILTERS).prop_map(sub),
         40 => select(TOPICS).prop_map(message_to),
-        8 => select(FILTERS).prop_map(unsub),
+        20 => select(FILTERS).prop_map(unsub),
         8 => select(&["", "a", "d"][..]).prop_map(aliased),
         4 => Just(Packet::Pingreq),
         1 => Just(sub("a/#/b")),
@@ -231,10 +281,12 @@ proptest! {
             prop_assert_eq!(topic, routed);
             prop_assert!(answered >= sent_earlier, "a message overtook a subscription");
             for later in &requests[sent_earlier..submitted] {
-                let Effect::Subscribe { subscriptions, .. } = later else {
-                    panic!("an UNSUBSCRIBE overtook a message");
+                let changed = match later {
+                    Effect::Subscribe { subscriptions, .. } => &subscriptions[0].filter,
+                    Effect::Unsubscribe { filters, .. } => &filters[0],
+                    other => panic!("{other:?}"),
                 };
-                prop_assert!(!topic_filter::matches(&subscriptions[0].filter.filter, topic));
+                prop_assert!(!topic_filter::matches(&changed.filter, topic));
             }
         }
     }

@@ -110,11 +110,11 @@ impl Client {
         codec::frame_of_any_version(bytes, max)
     }
 
-    /// See `Machine::subscribes_first`.
+    /// See `Machine::subscriptions_first`.
     #[inline]
-    fn subscribes_first(&self, bytes: &[u8]) -> Option<Vec<u8>> {
+    fn subscriptions_first(&self, bytes: &[u8]) -> Option<Vec<u8>> {
         let is_refused = |filter: &str| self.rules().limits.has_too_many_levels(filter);
-        self.machine.subscribes_first(bytes, is_refused)
+        self.machine.subscriptions_first(bytes, is_refused)
     }
 
     /// Handles packets directly from the thread's read buffer. Returns the bytes consumed. Packets
@@ -123,7 +123,7 @@ impl Client {
         let mut used = 0;
         while self.may_take(Input::Packet) {
             let rest = bytes.get(used..).unwrap_or_default();
-            if self.subscribes_first(rest).is_some() {
+            if self.subscriptions_first(rest).is_some() {
                 break;
             }
             match self.frame(rest) {
@@ -153,7 +153,7 @@ impl Client {
     /// Handles the complete packets in the connection's own buffer.
     pub(super) fn on_partial(&mut self, ctx: &mut Context<Self>) {
         while self.may_take(Input::Packet) && !self.reader.partial.is_empty() {
-            if let Some(start) = self.subscribes_first(self.reader.partial.bytes()) {
+            if let Some(start) = self.subscriptions_first(self.reader.partial.bytes()) {
                 self.reader.partial.overwrite_start(&start);
             }
             match self.frame(self.reader.partial.bytes()) {
