@@ -1,4 +1,5 @@
-//! SUBSCRIBEs that a client sends without waiting share their commits, and keep their meaning.
+//! SUBSCRIBEs and UNSUBSCRIBEs that a client sends without waiting share their commits, and keep
+//! their meaning.
 
 use std::net::SocketAddr;
 
@@ -14,6 +15,7 @@ use crate::harness::client::{Client, Options, publish};
 use crate::harness::config::Config;
 use crate::harness::node::Node;
 use crate::harness::permit::{Weight, acquire};
+use crate::harness::ports;
 
 const DEVICES: usize = 400;
 /// A commit for each packet would take at least four times as many.
@@ -38,6 +40,14 @@ fn subscribe(number: usize, filter: &str, qos: QoS) -> Packet {
             filter: filter.into(),
             options,
         }],
+    }))
+}
+
+fn unsubscribe(number: usize, filter: &str) -> Packet {
+    Packet::Unsubscribe(Box::new(Unsubscribe {
+        packet_id: id(number),
+        user_properties: Vec::new(),
+        filters: vec![filter.into()],
     }))
 }
 
@@ -108,31 +118,36 @@ async fn expect_configurations(gateway: &mut Client) {
     gateway.nothing().await;
 }
 
-async fn announce_switches(node: &Node) {
-    let mut hub = Client::connect(node.mqtt(), &Options::v3("hub")).await;
-    let before = log_entries(node);
-    let pair = |n| {
-        let command = subscribe(n, &format!("switch/{n}/set"), AtLeastOnce);
-        [
-            command,
-            retained(DEVICES + n, &format!("switch/{n}"), AtLeastOnce),
-        ]
-    };
-    burst(&mut hub, (0..DEVICES).flat_map(pair)).await;
-    let (mut subacks, mut pubacks) = (0, 0);
-    while pubacks < DEVICES {
-        match next(&mut hub).await {
-            Packet::Suback(_) => subacks += 1,
-            Packet::Puback(puback) => {
-                assert_eq!(puback.packet_id, id(DEVICES + pubacks));
-                pubacks += 1;
-                assert!(subacks >= pubacks, "a message overtook its subscription");
+/// A hub attaches its switches and then detaches them, with a message for each.
+async fn announce_switches(node: &Node, listener: SocketAddr) {
+    let mut hub = Client::connect(listener, &Options::v3("hub")).await;
+    for change in [
+        |n, filter: &str| subscribe(n, filter, AtLeastOnce),
+        unsubscribe,
+    ] {
+        let before = log_entries(node);
+        let pair = |n| {
+            [
+                change(n, &format!("switch/{n}/set")),
+                retained(DEVICES + n, &format!("switch/{n}"), AtLeastOnce),
+            ]
+        };
+        burst(&mut hub, (0..DEVICES).flat_map(pair)).await;
+        let (mut changes, mut pubacks) = (0, 0);
+        while pubacks < DEVICES {
+            match next(&mut hub).await {
+                Packet::Suback(_) | Packet::Unsuback(_) => changes += 1,
+                Packet::Puback(puback) => {
+                    assert_eq!(puback.packet_id, id(DEVICES + pubacks));
+                    pubacks += 1;
+                    assert!(changes >= pubacks, "a message overtook an earlier packet");
+                }
+                other => panic!("{other:?}"),
             }
-            other => panic!("{other:?}"),
         }
+        let entries = log_entries(node) - before;
+        assert!(entries <= ENTRIES_MAX, "{entries} log entries");
     }
-    let entries = log_entries(node) - before;
-    assert!(entries <= ENTRIES_MAX, "{entries} log entries");
 }
 
 #[tokio::test]
@@ -167,13 +182,8 @@ async fn each_subscribe_of_a_burst_gets_its_retained_message_despite_later_packe
     }
     let mut client = Client::connect(node.mqtt(), &Options::v5("client").persistent()).await;
     let filters = ["a", "b", "none", "a", "c"].into_iter().enumerate();
-    let unsubscribe = Packet::Unsubscribe(Box::new(Unsubscribe {
-        packet_id: id(9),
-        user_properties: Vec::new(),
-        filters: vec!["c".into()],
-    }));
     let subscribes = filters.map(|(n, filter)| subscribe(n, filter, ExactlyOnce));
-    burst(&mut client, subscribes.chain([unsubscribe])).await;
+    burst(&mut client, subscribes.chain([unsubscribe(9, "c")])).await;
     for topic in ["a", "b", "a", "c"] {
         assert_eq!(&*client.message().await.topic, topic);
     }
@@ -181,9 +191,52 @@ async fn each_subscribe_of_a_burst_gets_its_retained_message_despite_later_packe
 }
 
 #[tokio::test]
-async fn subscribe_and_publish_in_turn_share_commits() {
+async fn changes_of_subscriptions_and_messages_in_turn_share_commits() {
     let _permit = acquire(Weight::Node);
-    announce_switches(&Node::ready(Config::default())).await;
+    let port = ports::reserve();
+    let listeners = format!(
+        "<tcp-listener><port>{port}</port><bind-address>127.0.0.1</bind-address><topic-grammar>kubemq</topic-grammar></tcp-listener>"
+    );
+    let node = Node::ready(Config {
+        listeners,
+        ..Config::default()
+    });
+    announce_switches(&node, node.mqtt()).await;
+    announce_switches(&node, SocketAddr::new(node.mqtt().ip(), port)).await;
+}
+
+#[tokio::test]
+async fn reading_retained_messages_with_subscribe_and_unsubscribe_shares_commits() {
+    let _permit = acquire(Weight::Node);
+    let mut node = Node::ready(Config::default());
+    retain_configurations(node.mqtt()).await;
+    let options = Options::v5("gateway").persistent();
+    let mut gateway = Client::connect(node.mqtt(), &options).await;
+    let before = log_entries(&node);
+    let pair = |n| {
+        let topic = format!("config/{n}");
+        [
+            subscribe(2 * n, &topic, AtLeastOnce),
+            unsubscribe(2 * n + 1, &topic),
+        ]
+    };
+    burst(&mut gateway, (0..DEVICES).flat_map(pair)).await;
+    let mut answers = 0;
+    while answers < 2 * DEVICES {
+        let answered = match next(&mut gateway).await {
+            Packet::Suback(suback) => suback.packet_id,
+            Packet::Unsuback(unsuback) => unsuback.packet_id,
+            Packet::Publish(_) => continue,
+            other => panic!("{other:?}"),
+        };
+        assert_eq!(answered, id(answers));
+        answers += 1;
+    }
+    let entries = log_entries(&node) - before;
+    assert!(entries <= ENTRIES_MAX, "{entries} log entries");
+    node.kill();
+    node.start();
+    expect_configurations(&mut Client::connect(node.mqtt(), &options).await).await;
 }
 
 #[tokio::test]
@@ -200,6 +253,8 @@ async fn a_client_gets_its_own_message_only_through_an_earlier_subscription() {
             subscribe(3 * n + 1, &format!("after/{n}"), AtMostOnce),
             message(&format!("after/{n}")),
             subscribe(3 * n + 2, &format!("{share}before/{n}/#"), AtMostOnce),
+            unsubscribe(100 + n, &format!("other/{n}")),
+            message(&format!("other/{n}")),
         ]
     };
     burst(&mut client, (0..20).flat_map(round)).await;
@@ -223,6 +278,6 @@ mod cluster {
         assert!(entries <= ENTRIES_MAX, "{entries} log entries");
         drop(gateway);
         expect_configurations(&mut Client::connect(trio.mqtt(2), &options).await).await;
-        announce_switches(&trio.nodes[1]).await;
+        announce_switches(&trio.nodes[1], trio.mqtt(1)).await;
     }
 }

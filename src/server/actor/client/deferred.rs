@@ -33,6 +33,8 @@ pub(super) enum Deferred {
     Subscribe(Request),
     /// A SUBSCRIBE that changes nothing, and so submits no command.
     Confirm(Request),
+    /// An UNSUBSCRIBE that is being stored.
+    Unsubscribe(Request),
     Other(Request),
 }
 
@@ -75,7 +77,7 @@ impl Client {
         self.push_request(Deferred::Other(request(future, then)));
     }
 
-    /// Like `defer`, for a SUBSCRIBE. `kind` is its variant of `Deferred`.
+    /// Like `defer`, for a SUBSCRIBE or UNSUBSCRIBE. `kind` is its variant of `Deferred`.
     pub(super) fn defer_subscribe<T: 'static>(
         &mut self,
         kind: fn(Request) -> Deferred,
@@ -88,9 +90,12 @@ impl Client {
     /// Whether a pending request may still change the session's subscriptions.
     pub(super) fn may_change_subscriptions(&self) -> bool {
         self.deferred.get().is_some_and(|deferred| {
-            deferred
-                .iter()
-                .any(|request| matches!(request, Deferred::Subscribe(_) | Deferred::Other(_)))
+            deferred.iter().any(|request| {
+                matches!(
+                    request,
+                    Deferred::Subscribe(_) | Deferred::Unsubscribe(_) | Deferred::Other(_)
+                )
+            })
         })
     }
 
@@ -112,11 +117,16 @@ impl Client {
         }
     }
 
-    /// Only a further SUBSCRIBE is handled between a page of retained messages and its command.
+    /// Only a further SUBSCRIBE or UNSUBSCRIBE is handled between a page of retained messages and
+    /// its command.
     fn must_store_first_pages(&self) -> bool {
         self.first_pages().is_some_and(|pages| {
             let next = self.deferred.front();
-            pages.is_full() || !matches!(next, Some(Deferred::Subscribe(_) | Deferred::Confirm(_)))
+            pages.is_full()
+                || !matches!(
+                    next,
+                    Some(Deferred::Subscribe(_) | Deferred::Confirm(_) | Deferred::Unsubscribe(_))
+                )
         })
     }
 
@@ -148,13 +158,17 @@ impl Client {
                     self.stored(storing, result, ctx);
                     has_stored = true;
                 }
-                Deferred::Subscribe(_) | Deferred::Confirm(_) | Deferred::Other(_)
+                Deferred::Subscribe(_)
+                | Deferred::Confirm(_)
+                | Deferred::Unsubscribe(_)
+                | Deferred::Other(_)
                     if std::mem::take(&mut has_stored) =>
                 {
                     self.run_effects(ctx)
                 }
                 Deferred::Subscribe(request)
                 | Deferred::Confirm(request)
+                | Deferred::Unsubscribe(request)
                 | Deferred::Other(request) => {
                     let Poll::Ready(go_on) = request.as_mut().poll(cx) else {
                         break;

@@ -2,6 +2,7 @@
 //!
 //! A client's later requests wait for such a page. So with a command for each, a burst of SUBSCRIBEs
 //! would take as many commits in series. Each page is still read when its SUBSCRIBE is answered.
+//! The burst may also have UNSUBSCRIBEs, whose answers keep their place.
 
 use std::rc::Rc;
 
@@ -16,6 +17,13 @@ use crate::session::Ticket;
 
 type Suback = (Ticket, Vec<ReasonCode>);
 
+#[derive(Debug)]
+enum Answer {
+    Suback(Suback),
+    /// Whether each subscription existed.
+    Unsuback(Ticket, Vec<bool>),
+}
+
 /// The pages that have been read and not submitted.
 #[derive(Debug)]
 pub(in crate::actor::client) struct FirstPages {
@@ -25,8 +33,9 @@ pub(in crate::actor::client) struct FirstPages {
     bytes: usize,
     /// The first SUBSCRIBE got its SUBACK at once.
     has_sent_suback: bool,
-    /// The SUBACKs that wait for the pages.
-    subacks: Vec<Suback>,
+    /// The answers that wait for the pages, and whether one is a SUBACK.
+    answers: Vec<Answer>,
+    has_subacks: bool,
 }
 
 impl FirstPages {
@@ -73,7 +82,8 @@ impl Client {
                 pages: Vec::new(),
                 bytes: 0,
                 has_sent_suback: !delays_suback,
-                subacks: Vec::new(),
+                answers: Vec::new(),
+                has_subacks: false,
             })
         });
         if let Some(page) = page {
@@ -83,11 +93,25 @@ impl Client {
             feed.begin_storing(false);
             return self.send_suback(ticket, &codes);
         }
-        if first.subacks.is_empty() {
+        if !std::mem::replace(&mut first.has_subacks, true) {
             feed.begin_storing(true);
             self.outbound.begin_subscribing();
         }
-        first.subacks.push((ticket, codes));
+        first.answers.push(Answer::Suback((ticket, codes)));
+    }
+
+    /// Sends UNSUBACK, after the pages that are not submitted.
+    pub(super) fn unsubscribed(&mut self, ticket: Ticket, existed: Vec<bool>) {
+        let extras = self.extras.existing();
+        match extras.and_then(|it| it.subscribe.first_pages.as_mut()) {
+            Some(first) => first.answers.push(Answer::Unsuback(ticket, existed)),
+            None => self.send_unsuback(ticket, &existed),
+        }
+    }
+
+    fn send_unsuback(&mut self, ticket: Ticket, existed: &[bool]) {
+        self.machine
+            .handle_unsubscribed(ticket, existed, self.now, &mut self.effects);
     }
 
     /// Makes storing the pages the client's first request. Returns false if there are none.
@@ -118,8 +142,7 @@ impl Client {
     }
 
     fn first_pages_stored(&mut self, first: &FirstPages, is_stored: bool) {
-        let has_subacks = !first.subacks.is_empty();
-        if has_subacks {
+        if first.has_subacks {
             self.outbound.end_subscribing();
         }
         if !is_stored {
@@ -129,15 +152,18 @@ impl Client {
             }
             return;
         }
-        for (ticket, codes) in &first.subacks {
-            self.send_suback(*ticket, codes);
+        for answer in &first.answers {
+            match answer {
+                Answer::Suback((ticket, codes)) => self.send_suback(*ticket, codes),
+                Answer::Unsuback(ticket, existed) => self.send_unsuback(*ticket, existed),
+            }
         }
         if let Some(queue) = self.local.queue(self.connection.connection) {
             if let Some(feed) = queue.retained.borrow_mut().as_mut() {
                 if first.has_sent_suback {
                     feed.end_storing(false);
                 }
-                if has_subacks {
+                if first.has_subacks {
                     feed.end_storing(true);
                 }
             }

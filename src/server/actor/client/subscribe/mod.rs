@@ -219,29 +219,28 @@ impl Client {
         let unsubscribed = self.local.node().submit_everywhere(identity.shard, command);
         let reviewed = self.review_backlogs(groups);
         let submitted = async move { join(unsubscribed, reviewed).await.0 };
-        self.defer(submitted, move |outcome, client, ctx| {
-            client.inbound.remove_storing(bytes);
-            match outcome {
-                Ok(Outcome::Unsubscribed(existed)) => {
-                    for filter in presence {
-                        client
-                            .local
-                            .change_presence(client.connection.connection, |feeds| {
-                                feeds.unsubscribe(&filter)
-                            });
+        self.defer_subscribe(
+            Deferred::Unsubscribe,
+            submitted,
+            move |outcome, client, ctx| {
+                client.inbound.remove_storing(bytes);
+                match outcome {
+                    Ok(Outcome::Unsubscribed(existed)) => {
+                        for filter in presence {
+                            client
+                                .local
+                                .change_presence(client.connection.connection, |feeds| {
+                                    feeds.unsubscribe(&filter)
+                                });
+                        }
+                        client.unsubscribed(ticket, existed);
                     }
-                    client.machine.handle_unsubscribed(
-                        ticket,
-                        &existed,
-                        client.now,
-                        &mut client.effects,
-                    );
+                    Ok(Outcome::Refused(code)) => client.unsubscribe_refused(code),
+                    Ok(_) => {}
+                    Err(_) => client.unavailable(),
                 }
-                Ok(Outcome::Refused(code)) => client.unsubscribe_refused(code),
-                Ok(_) => {}
-                Err(_) => client.unavailable(),
-            }
-            client.run_effects(ctx);
-        });
+                client.run_effects(ctx);
+            },
+        );
     }
 }
