@@ -66,7 +66,7 @@ export PATH := $(CURDIR)/$(TEST_PROGRAMS)/nodejs/bin:$(PATH):$(CURDIR)/$(TEST_PR
 export CARGO_PROFILE_DEV_DEBUG ?= 0
 
 .PHONY: help build-tools build build-fat-lto build-fast dist check test-build test-install test-upgrade run cluster image test bench bench-program bench-cluster bench-addons bench-storms bench-bounds bench-lab bench-micro fuzz sim lint alert-rules fmt clean test-needs test-commands test-containers container-needs test-kubernetes try-kubernetes \
-  test-all test-rest test-first-build test-basics fixture test-nextest test-node test-python test-slow test-peers bench-kafka bench-mongodb bench-postgresql bench-sse bench-kubemq bench-devices bench-rest bench-scale bench-stored-queues
+  test-all test-rest test-first-build test-basics fixture test-nextest test-node test-python test-slow test-peers bench-kafka bench-mongodb bench-postgresql bench-sse bench-kubemq bench-rest bench-scale bench-stored-queues
 
 # Lists these targets first, and each other target with a description under the heading above it.
 MAIN_TARGETS := run cluster build check test bench
@@ -294,9 +294,6 @@ bench-sse: bench-program ## Measure memory per SSE stream, and logins with HTTP 
 bench-kubemq: TEST_COMMANDS += nats-server:nats-server
 bench-kubemq: bench-program test-commands ## Measure KubeMQ's patterns against plain MQTT and NATS JetStream
 	$(BENCH) kubemq
-
-bench-devices: bench-program ## Measure bursts of SUBSCRIBEs, large stored messages, large groups and large sessions
-	$(BENCH) devices
 
 bench-rest: bench-program ## Measure paging through 100,000 sessions beside MQTT traffic
 	$(BENCH) rest

@@ -12,7 +12,6 @@ mod addons;
 mod bounds;
 mod cluster;
 mod common;
-mod devices;
 mod kafka;
 mod kubemq;
 mod lab;
@@ -35,7 +34,6 @@ const SUITES: &[Suite] = &[
     addons::SUITE,
     bounds::SUITE,
     cluster::SUITE,
-    devices::SUITE,
     kafka::SUITE,
     kubemq::SUITE,
     lab::SUITE,

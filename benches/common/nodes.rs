@@ -1,6 +1,7 @@
 //! Starts a single node or a cluster as local processes on free ports.
 
 use std::collections::HashMap;
+use std::ffi::OsStr;
 use std::fmt::Write as _;
 use std::fs::{self, File};
 use std::io::{Read, Write as _};
@@ -16,7 +17,7 @@ use troupemq_cluster::node_id;
 use super::delayed_links::DelayedLinks;
 use super::environment::{Program, bench_directory, keeps_directories, text};
 use super::measure::poll;
-use super::process::Process;
+use super::process::{Process, output};
 use super::slow_flush::{self, SlowFlush};
 use super::{Failure, proc};
 
@@ -369,19 +370,19 @@ impl Node {
         Ok(())
     }
 
+    /// Runs a command of the program on this node, and returns its output.
+    pub(crate) fn run_command(
+        &self,
+        arguments: impl IntoIterator<Item: AsRef<OsStr>>,
+    ) -> Result<String, Failure> {
+        let mut command = Command::new(&self.program);
+        output(command.args(arguments).arg("--data").arg(self.data()))
+    }
+
     /// Takes a backup, and returns its size.
     pub(crate) fn backup_bytes(&self) -> Result<u64, Failure> {
         let file = self.home.join("backup");
-        let output = Command::new(&self.program)
-            .args(["backup", "create", "--output"])
-            .arg(&file)
-            .arg("--data")
-            .arg(self.data())
-            .output()?;
-        if !output.status.success() {
-            let error = String::from_utf8_lossy(&output.stderr);
-            return Err(format!("the backup failed: {}", error.trim()).into());
-        }
+        self.run_command(["backup", "create", "--output", &file.to_string_lossy()])?;
         Ok(fs::metadata(file)?.len())
     }
 

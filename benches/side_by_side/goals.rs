@@ -195,7 +195,7 @@ pub(crate) const AGAINST_PEERS: [Goal; 20] = [
         "Shared subscription of ten, QoS 1",
         "shared-1",
         CPU_MESSAGE,
-        1.8,
+        1.5,
         1.0,
     ),
     row(
@@ -218,8 +218,8 @@ pub(crate) const AGAINST_PEERS: [Goal; 20] = [
         "Storing retained messages",
         "retained-0",
         CPU_STORE,
-        2.2,
         1.5,
+        1.0,
     ),
     shown("Pairs at a low fixed rate, QoS 1", "paced-1", CPU_MESSAGE),
     shown("Median latency at that rate", "paced-1", P50),

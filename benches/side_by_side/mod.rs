@@ -25,6 +25,7 @@ mod instructions;
 mod loads;
 mod logins;
 mod long_queues;
+mod operations;
 mod ordinary;
 mod page;
 mod part;

@@ -17,7 +17,8 @@ use super::settings::Settings;
 use super::tls::{self, Tls};
 use super::watch::{Stage, Subject};
 use super::{
-    clusters, defaults, devices, events, fleet, instructions, long_queues, ordinary, round_trips,
+    clusters, defaults, devices, events, fleet, instructions, long_queues, operations, ordinary,
+    round_trips,
 };
 use crate::Failure;
 use crate::common::environment::{Program, Scenes};
@@ -133,6 +134,26 @@ static SCENES: &[Scene] = &[
     default("fill-160", "Offline queues, 160 in flight", |stage| {
         offline(stage, fill_160(stage.settings))
     }),
+    default(
+        "burst-retained",
+        "Burst of SUBSCRIBEs that find retained messages",
+        operations::retained,
+    ),
+    default(
+        "burst-in-turn",
+        "SUBSCRIBE and PUBLISH in turn",
+        operations::in_turn,
+    ),
+    default(
+        "group-join",
+        "A member joins and leaves a group",
+        operations::join,
+    ),
+    default(
+        "search",
+        "Search in one session's subscriptions",
+        operations::search,
+    ),
     long("long-queue", "One long queue", |stage| {
         long_queues::fill_and_drain(stage, None)
     }),
@@ -255,6 +276,11 @@ static SCENES: &[Scene] = &[
         "retained-0",
         "Retained messages, delivered with QoS 0",
         retained,
+    ),
+    one(
+        "large",
+        "Large messages, persistent session",
+        operations::large,
     ),
     three("idle", "Three nodes: idle", |stage| ordinary::idle(stage)),
     three(

@@ -99,8 +99,8 @@ pub(super) fn subscribe(number: usize, filters: impl IntoIterator<Item = String>
     packet(0x82, &body)
 }
 
-pub(super) fn unsubscribe(filter: &str) -> Vec<u8> {
-    packet(0xa2, &[two_bytes(1), text(filter)].concat())
+pub(super) fn unsubscribe(number: usize, filter: &str) -> Vec<u8> {
+    packet(0xa2, &[two_bytes(number + 1), text(filter)].concat())
 }
 
 fn packet(first_byte: u8, body: &[u8]) -> Vec<u8> {
