@@ -18,6 +18,7 @@ use crate::harness::permit::{Weight, acquire};
 use crate::harness::ports;
 
 const DEVICES: usize = 400;
+const PAGE_MESSAGES: usize = 256;
 /// A commit for each packet would take at least four times as many.
 const ENTRIES_MAX: f64 = 100.0;
 
@@ -188,6 +189,30 @@ async fn each_subscribe_of_a_burst_gets_its_retained_message_despite_later_packe
         assert_eq!(&*client.message().await.topic, topic);
     }
     client.nothing().await;
+}
+
+#[tokio::test]
+async fn a_subscription_that_wants_no_retained_messages_gets_none_of_an_earlier_one() {
+    let _permit = acquire(Weight::Node);
+    let node = Node::ready(Config::default());
+    retain_configurations(node.mqtt()).await;
+    let options = Options::v5("gateway").persistent();
+    let mut gateway = Client::connect(node.mqtt(), &options).await;
+    let first = subscribe(0, "config/#", AtLeastOnce);
+    let Packet::Subscribe(mut second) = subscribe(2, "config/#", AtLeastOnce) else {
+        panic!("not a SUBSCRIBE");
+    };
+    second.filters[0].options.retain_handling = RetainHandling::DoNotSend;
+    let packets = [first, unsubscribe(1, "config/#"), Packet::Subscribe(second)];
+    burst(&mut gateway, packets).await;
+    while !matches!(next(&mut gateway).await, Packet::Suback(it) if it.packet_id == id(2)) {}
+    drop(gateway);
+    let mut gateway = Client::connect(node.mqtt(), &options).await;
+    // The first page was queued before the UNSUBSCRIBE was answered.
+    for _ in 0..PAGE_MESSAGES {
+        assert!(gateway.message().await.retain);
+    }
+    gateway.nothing().await;
 }
 
 #[tokio::test]

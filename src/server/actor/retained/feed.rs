@@ -406,6 +406,14 @@ impl RetainedFeed {
         self.scans.remove(filter).is_some()
     }
 
+    /// Ends a scan that an earlier subscription has left. A page in the same burst as its
+    /// UNSUBSCRIBE can have stored its cursor again, so `page` deletes that.
+    pub(crate) fn discard(&mut self, filter: &ByteString, page: &mut Page) {
+        if self.scans.remove(filter).is_some_and(|scan| scan.is_stored) {
+            page.cursors.push((filter.clone(), None));
+        }
+    }
+
     /// Ends the wait after a long search.
     pub(crate) fn begin_turn(&mut self) {
         self.is_yielding = false;

@@ -155,8 +155,7 @@ impl Client {
                 let source = &**self.local.node();
                 feed.subscribe(wanted(new, identity), &seen, &mut page, source);
             } else if !existed && new.filter.share.is_none() {
-                // An earlier subscription with this filter may have left a scan.
-                feed.cancel(&new.filter.filter);
+                feed.discard(&new.filter.filter, &mut page);
             }
         }
         (feed, page)
