@@ -84,7 +84,7 @@ pub(crate) fn retained(stage: &mut Stage<'_>) -> Result<Round, Failure> {
         .map(|n| publish(n, &topic(n), 64, true))
         .collect();
     open(stage, "source", false)?.exchange(&messages, &[(PUBACK, count)])?;
-    let measure = |id, is_persistent, burst: &[_]| {
+    let measure = |id, is_persistent, count, burst: &[_]| {
         let mut gateway = open(stage, id, is_persistent)?;
         let answers = [
             (SUBACK, count),
@@ -94,15 +94,17 @@ pub(crate) fn retained(stage: &mut Stage<'_>) -> Result<Round, Failure> {
         cost(stage, burst.len(), || gateway.exchange(burst, &answers))
     };
     let burst: Vec<_> = (0..count).map(|n| subscribe(n, [topic(n)])).collect();
-    let persistent = measure("persistent", true, &burst)?;
-    let clean = measure("clean", false, &burst)?;
+    let persistent = measure("persistent", true, count, &burst)?;
+    let clean = measure("clean", false, count, &burst)?;
     let read = |n| [subscribe(n, [topic(n)]), unsubscribe(count + n, &topic(n))];
-    let reads: Vec<_> = (0..count).flat_map(read).collect();
+    // An UNSUBSCRIBE may cancel the message of a client that has over 1,024 waiting.
+    let few = count / 4;
+    let reads: Vec<_> = (0..few).flat_map(read).collect();
     Ok(Round::of(vec![
         (ENTRIES, persistent.entries),
         (
             UNSUBSCRIBE_ENTRIES,
-            measure("reader", true, &reads)?.entries,
+            measure("reader", true, few, &reads)?.entries,
         ),
         (TO_CLEAN, persistent.cpu_us / clean.cpu_us),
     ]))
