@@ -97,7 +97,7 @@ pub(crate) fn troupemq(
 }
 
 /// `user root` stops a mosquitto started by root from switching to a user that cannot read its
-/// directory. It has no effect for other users.
+/// directory. It has no effect for other users. Since 2.1, its default limit on packets is 2 MB.
 pub(crate) fn mosquitto(port: u16) -> String {
     format!(
         "listener {port} 127.0.0.1
@@ -107,6 +107,7 @@ persistence false
 set_tcp_nodelay true
 max_inflight_messages 100
 max_queued_messages 1000000
+max_packet_size 268435455
 log_dest stderr
 log_type error
 "
